@@ -228,7 +228,7 @@ func TestOtherAuthority(t *testing.T) {
 	t.Parallel()
 	m, _ := servingMesh(t, www)
 	row := m.row()
-	row.Orders = mesh.CertOrders{} // as an older POP leaves it
+	row.Orders = mesh.CertOrders{} // as in stored rows from before 0.3
 	m.certs[row.ID] = row
 	m.after(time.Minute)
 	other := startPebble(t, 90*day, false)

@@ -71,17 +71,10 @@ func TestIssuedCertificateRevealsNoToken(t *testing.T) {
 	}
 }
 
-func TestUsualDirectoriesAreStoredAsBefore(t *testing.T) {
+func TestUsualDirectoriesAreStoredInFull(t *testing.T) {
 	for _, directory := range []string{LetsEncrypt, staging[LetsEncrypt], "https://acme.zerossl.com/v2/DV90", "https://ca.internal/acme/acme/directory"} {
 		if got := issuerName(directory); got != directory {
-			t.Errorf("%s is stored as %s, so a POP of 1.0 would replace the certificate", directory, got)
+			t.Errorf("%s is stored as %s, although it has no secret", directory, got)
 		}
-	}
-}
-
-func TestRowsKeepTheURLBesideAnOlderPOP(t *testing.T) {
-	const directory = "https://ca.example/acme/tokenofpath/directory"
-	if got := (Picture{NeedsIssuerURLs: true}).storedIssuer(directory); got != directory {
-		t.Errorf("an older POP would take %q for another authority", got)
 	}
 }

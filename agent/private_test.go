@@ -6,11 +6,9 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-
-	"github.com/rs/zerolog"
 )
 
-func TestAPrivateBackendSkipsAnOlderPOPAndKeepsItsRegion(t *testing.T) {
+func TestAPrivateBackendKeepsItsRegionAtTheNextPOP(t *testing.T) {
 	registersWith := func(code int, body string) string {
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if !strings.HasSuffix(r.URL.Path, "/register") {
@@ -24,21 +22,11 @@ func TestAPrivateBackendSkipsAnOlderPOPAndKeepsItsRegion(t *testing.T) {
 		return s.URL
 	}
 	c, far := configOf(), newFakePOP(t)
-	c.Backend.Private, c.Backend.Region = true, nil
-	c.POPs = []string{registersWith(400, `{"field":"private","error":"unknown field"}`)}
-	alone, err := New(c, zerolog.Nop())
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := alone.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "version 0.9") {
-		t.Errorf("with only an older POP: %v", err)
-	}
-
-	c.Backend.Private = false // an operator may have given the backend its region
-	c.POPs = append(c.POPs, registersWith(201, `{"pop":"region:eu"}`), far.URL)
+	c.Backend.Region = nil // an operator may have given the backend its region
+	c.POPs = []string{registersWith(201, `{"pop":"region:eu"}`), far.URL}
 	stop := run(t, c)
 	eventually(t, "a registration at the far POP", func() bool { return far.count("POST /api/v1/register") > 0 })
-	err = stop()
+	err := stop()
 	far.Close()
 	if err != nil || !strings.Contains(strings.Join(far.bodies, ""), `"region":"eu"`) {
 		t.Errorf("the far POP got %q: %v", far.bodies, err)

@@ -12,14 +12,11 @@ type Accepter interface {
 }
 
 func (s *Server) accept(w http.ResponseWriter, r *http.Request) {
-	accepted, err := Confirmed{}, error(ErrNotFound)
-	if s.cfg.Accepter != nil { // nil in a program that was written before the field
-		accepted, err = s.cfg.Accepter.Accept(r.Context(), r.PathValue("app"))
-	}
+	accepted, err := s.cfg.Accepter.Accept(r.Context(), r.PathValue("app"))
 	s.respond(w, http.StatusOK, accepted, err)
 }
 
-// Accept implements Accepter. A POP before 0.5 returns an error.
+// Accept implements Accepter.
 func (c *Client) Accept(ctx context.Context, app string) (Confirmed, error) {
 	return call[Confirmed](ctx, c, http.MethodPost, "/api/v1/services/"+url.PathEscape(app)+"/accept", nil, nil)
 }

@@ -22,6 +22,8 @@ import (
 
 // fakePOP is a POP that keeps backends and services in memory.
 type fakePOP struct {
+	POP // nil: the tests do not call the other methods
+
 	mu       sync.Mutex
 	backends map[string]Backend
 	services map[string]Service

@@ -12,8 +12,8 @@ type Recent interface {
 type Hour struct {
 	Step        int64   `json:"step_secs"`   // time between two values
 	Connections []int64 `json:"connections"` // the newest last; fewer if the POP has not run for an hour
-	Age         float64 `json:"age_secs"`    // of the newest value in Connections; 0 before 1.0
-	Current     int64   `json:"current"`     // the connections now; 0 before 1.0
+	Age         float64 `json:"age_secs"`    // of the newest value in Connections
+	Current     int64   `json:"current"`     // the connections now
 }
 
 func (s *Server) hour(w http.ResponseWriter, _ *http.Request) {

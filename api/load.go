@@ -20,8 +20,8 @@ type POPLoad struct {
 	Lag         *float64 `json:"lag_ms"`      // age of its last report; null: too old, so its connections are not counted
 	Connections int64    `json:"connections"` // to backends, including those that are being opened
 	Rate        float64  `json:"rate"`        // new connections per second
-	LastMinute  uint64   `json:"last_minute"` // new connections and HTTP requests in the last minute; 0 if the POP is too old to count them
-	Waiting     *int64   `json:"waiting"`     // HTTP requests that wait for a slot; null: the POP is too old to report them, or silent
+	LastMinute  uint64   `json:"last_minute"` // new connections and HTTP requests in the last minute
+	Waiting     *int64   `json:"waiting"`     // HTTP requests that wait for a slot; null: the POP is silent
 }
 
 // BackendLoad is a backend with its connections by POP.

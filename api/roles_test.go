@@ -20,6 +20,8 @@ type roleTokens struct{ tokensInterface }
 // tokensInterface makes it possible to embed Tokens, which has a method of the same name.
 type tokensInterface interface{ Tokens }
 
+func (roleTokens) InvalidReason(string) string { return "" }
+
 func (roleTokens) FindToken(hash string) (Token, bool) {
 	for _, role := range []string{RoleRead, RoleAgent, RolePurge, RoleAdmin} {
 		if hash == hashToken(role) {

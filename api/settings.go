@@ -19,7 +19,7 @@ type SettingSource interface {
 	Settings(ctx context.Context) ([]Setting, error)
 }
 
-// Settings returns the settings with which the POP runs. The error of a POP before 1.0 is ErrNotFound.
+// Settings returns the settings with which the POP runs.
 func (c *Client) Settings(ctx context.Context) ([]Setting, error) {
 	return call[[]Setting](ctx, c, http.MethodGet, "/api/v1/settings", nil, nil)
 }

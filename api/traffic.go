@@ -17,7 +17,7 @@ type TrafficSource interface {
 type Traffic struct {
 	Apps     map[string]AppTraffic     `json:"apps"`             // by app name; "" counts the clients of default listeners that serve several apps
 	Backends map[string]BackendTraffic `json:"backends"`         // by backend ID; each POP reports only its 1,000 backends with the most clients
-	Silent   []string                  `json:"silent,omitempty"` // POPs that did not answer, or are too old to count
+	Silent   []string                  `json:"silent,omitempty"` // POPs that did not answer
 	POPs     map[string]POPTraffic     `json:"pops,omitempty"`   // by name
 }
 
@@ -28,8 +28,8 @@ type POPTraffic struct {
 	RoundTrips     map[string]float64 `json:"rtt_ms,omitempty"`          // to the POPs that it has a link with
 	Since          time.Time          `json:"since,omitzero"`            // when its counts began
 
-	Digest  string           `json:"digest,omitempty"` // see RecordStatus; empty without a mesh, and before 1.0
-	Waiting map[string]int64 `json:"waiting,omitzero"` // the HTTP requests that wait there now, by app; nil only before 1.0
+	Digest  string           `json:"digest,omitempty"` // see RecordStatus; empty without a mesh
+	Waiting map[string]int64 `json:"waiting,omitzero"` // the HTTP requests that wait there now, by app
 }
 
 // AppTraffic is the traffic of one app.

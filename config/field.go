@@ -40,7 +40,6 @@ func (o origin) String() string {
 // field reads and writes the value of a setting in Config.
 type field interface {
 	set(*Config, raw) error // leaves Config alone on error
-	valid(*Config) error
 	value(*Config) any
 }
 
@@ -64,13 +63,6 @@ func (f fieldOf[T]) set(c *Config, r raw) error {
 	}
 	*f.pointer(c) = v
 	return nil
-}
-
-func (f fieldOf[T]) valid(c *Config) error {
-	if f.check == nil {
-		return nil
-	}
-	return f.check(*f.pointer(c))
 }
 
 func (f fieldOf[T]) value(c *Config) any { return *f.pointer(c) }

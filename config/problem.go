@@ -32,7 +32,7 @@ func (p Problem) String() string {
 	return printable(s)
 }
 
-// Problems is the error of Load and Validate: everything that is wrong, at once.
+// Problems is the error of Load: everything that is wrong, at once.
 type Problems []Problem
 
 // Error returns one line for each problem.

@@ -77,10 +77,8 @@ func TestValues(t *testing.T) {
 		"DB_PATH":             {[]string{"x", "/a b/c.db"}, []string{" ", "a\tb"}},
 	} {
 		for _, v := range values.good {
-			if cfg, _, err := load(t, "", nil, "EDGEPROXY_"+variable+"="+v); err != nil {
+			if _, _, err := load(t, "", nil, "EDGEPROXY_"+variable+"="+v); err != nil {
 				t.Errorf("good: %v", err)
-			} else if err := cfg.Validate(); err != nil {
-				t.Errorf("%s=%q loads but is not valid: %v", variable, v, err)
 			}
 		}
 		for _, v := range values.bad {
@@ -143,29 +141,5 @@ func TestRulesBetweenSettings(t *testing.T) {
 		if err == nil || strings.Contains(err.Error(), "\n") {
 			t.Errorf("%q: want one problem, got %v", tt.yaml, err)
 		}
-	}
-}
-
-func TestValidateOfAConfigMadeByHand(t *testing.T) {
-	cfg, _, err := Load(nil, nil, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	cfg.Region, cfg.ConnectAttempts, cfg.APIAddr = "SA", 0, "0.0.0.0:1"
-	cfg.Countries = map[string]string{"br": "sa"}
-	cfg.Position = &[2]float64{91, 0}
-	var problems Problems
-	if !errors.As(cfg.Validate(), &problems) {
-		t.Fatal("want Problems")
-	}
-	var keys []string
-	for _, p := range problems {
-		keys = append(keys, p.Key)
-	}
-	if got := strings.Join(keys, " "); got != "region position connect_attempts countries api_addr" {
-		t.Errorf("problems with %s", got)
-	}
-	if (&Config{}).Validate() == nil {
-		t.Error("the zero Config has no database")
 	}
 }

@@ -35,13 +35,6 @@ func parseCertSource(s string) (string, error) {
 	return source, nil
 }
 
-// ParseServiceCert reads a row of service_certs, with the values in the order of ServiceCertColumns.
-// source is SourceACME, SourceSelfSigned, or "" for certificates from files. The error is a *FieldError or FieldErrors.
-func ParseServiceCert(row []any) (app, source string, err error) {
-	s, err := parseRow[Service](serviceCerts, row)
-	return keyOf(row), s.Cert, err
-}
-
 var certs = &schema.Table{Name: "certs", ByPOPs: true, Help: "The certificates that the POPs order, each with its last order.", Columns: []schema.Column{
 	keyColumn("id", "a hash of the names", func(c *Cert) *string { return &c.ID }),
 	{Name: "names", Help: "the certificate's DNS names, sorted and separated by commas",

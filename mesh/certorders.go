@@ -25,8 +25,8 @@ var certOrders = &schema.Table{Name: "cert_orders", Extends: "certs", ByPOPs: tr
 		Field: field(unixTime(time.Millisecond), func(o *CertOrders) *time.Time { return &o.RetryAfter })},
 }}
 
-// CertOrders is what the POPs remember of the orders for a row of certs. POPs before 0.3 do not
-// write it, so it names certificates by the fingerprints of their keys.
+// CertOrders is what the POPs remember of the orders for a row of certs. It can be missing or
+// be about another chain, so it names certificates by the fingerprints of their keys.
 type CertOrders struct {
 	Issued     []Issued  // the latest certificates, the oldest first
 	Previous   string    // PEM, the chain that the current one has replaced; "" if there is none

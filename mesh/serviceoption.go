@@ -45,10 +45,3 @@ func (e EndConnections) String() string {
 	}
 	return strings.Join(words, ",")
 }
-
-// ParseServiceOption reads a row of service_options, with the values in the order of
-// ServiceOptionColumns. The error is a *FieldError or FieldErrors.
-func ParseServiceOption(row []any) (app string, endConnections EndConnections, err error) {
-	s, err := parseRow[Service](serviceOptions, row)
-	return keyOf(row), s.EndConnections, err
-}

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -51,11 +50,6 @@ func needsConfirmation(cmd *cobra.Command) bool {
 func (c *cli) confirm(cmd *cobra.Command, pop *api.Client) error {
 	wait, _ := cmd.Flags().GetDuration("wait")
 	confirmed, err := pop.Confirm(cmd.Context(), api.Confirm{Wait: wait.Milliseconds()})
-	if errors.Is(err, api.ErrNotFound) {
-		if st, err := pop.Status(cmd.Context()); err == nil && len(st.Peers) == 0 {
-			return nil
-		}
-	}
 	var lines []string
 	if err != nil {
 		lines = []string{"cannot ask whether the change applies at the other POPs:", err.Error()}

@@ -21,7 +21,7 @@ func TestDoneJSON(t *testing.T) {
 	pop := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusNoContent) }))
 	defer pop.Close()
 	for _, command := range []string{
-		"backend remove", "service remove", "members forget", "keys use", "keys remove", "wg peer remove", "records quarantine drop",
+		"backend remove", "service remove", "pop forget", "keys use", "keys remove", "wg peer remove", "records quarantine drop",
 	} {
 		var out bytes.Buffer
 		args := append(strings.Fields(command), "x", "--json", "--api", pop.URL)

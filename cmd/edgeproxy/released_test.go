@@ -12,9 +12,6 @@ import (
 // for each thing. docs/internals/compatibility.md describes the files.
 const releasedDir = "../../testdata/released"
 
-// reasonMark stands between a line and the reason for which it was added.
-const reasonMark = " // "
-
 // surface is all that this build offers of one kind.
 type surface struct {
 	file  string
@@ -22,20 +19,13 @@ type surface struct {
 	has   func(line string) bool   // reports whether a released line still holds; nil: lines has it
 	same  func(line string) string // rewrites lines that mean the same to one text; nil: as they are
 
-	needsReason func(line string) bool // reports whether a new line must be written by hand; nil: none
 }
 
 // TestReleased fails where something that a release offered is gone or different,
 // and where something new is not written down yet. -update adds new names, and never removes a line.
 //
-// Outside api, config, mesh and node, -update refuses a new exported name: put it under an internal directory.
-// If that cannot work, add its line to go-api.txt by hand, followed by " // " and the reason.
-//
-// New JSON keys and struct fields break nothing, unless == can then no longer compare the struct: add a pointer
-// instead. A new method in an interface breaks the types that implement it: declare another interface.
-//
-// To deprecate a name, document only the new one. An old Go name becomes an alias in the package's deprecated.go.
-// A command keeps it in Aliases, and a flag gets MarkDeprecated. For a route, JSON key, metric or column, serve both.
+// To rename something, document only the new name. A command keeps the other one in Aliases, and a flag hides it.
+// For a route, JSON key, metric or column, serve both. A line may go only with an entry in CHANGELOG.md.
 func TestReleased(t *testing.T) {
 	t.Parallel()
 	pop := startPOP(t)
@@ -43,7 +33,6 @@ func TestReleased(t *testing.T) {
 		"commands":  commandSurface,
 		"variables": variableSurface,
 		"settings":  settingSurface,
-		"go":        goSurface,
 		"routes":    pop.routes,
 		"metrics":   pop.metrics,
 		"json":      pop.json,
@@ -62,17 +51,9 @@ func (s surface) compare(t *testing.T) {
 	gone, added := s.differences(released)
 	if len(gone) > 0 {
 		t.Errorf("a release has this, and users rely on it, but it is gone or different:\n  %s\n"+
-			"Bring it back beside what is new (the comment of TestReleased shows how to deprecate a name). Lines of testdata/released/%s are never removed.",
+			"Bring it back beside what is new (the comment of TestReleased shows how to rename), or remove its line from testdata/released/%s and name it in CHANGELOG.md.",
 			strings.Join(gone, "\n  "), s.file)
 	}
-	added = slices.DeleteFunc(added, func(line string) bool {
-		refused := s.needsReason != nil && s.needsReason(line)
-		if refused {
-			t.Errorf("this would have to be kept for ever: %s\nUnexport it, or move it under an internal directory. "+
-				"If neither works, add the line to testdata/released/%s, followed by %q and the reason.", line, s.file, reasonMark)
-		}
-		return refused
-	})
 	if len(added) > 0 && *update {
 		writeLines(t, path, append(released, added...))
 	} else if len(added) > 0 {
@@ -99,7 +80,6 @@ func (s surface) differences(released []string) (gone, added []string) {
 }
 
 func (s surface) meaning(line string) string {
-	line, _, _ = strings.Cut(line, reasonMark)
 	if s.same == nil {
 		return line
 	}

@@ -45,7 +45,7 @@ func (t *target) removeService(ctx context.Context, pop api.POP, app string) err
 
 func (t *target) removeApp(ctx context.Context, pop api.POP, app string) error {
 	printEffects := t.watchEffects(pop)
-	deleted, err := pop.(api.AppDeleter).DeleteApp(ctx, app) // both a client and a file implement it
+	deleted, err := pop.DeleteApp(ctx, app)
 	if err != nil {
 		return withServiceArgName(err)
 	}

@@ -2,7 +2,7 @@
 name: edgeproxy
 arch: ${ARCH}
 version: ${PACKAGE_VERSION}
-version_schema: none # else 0.4+dev would become 0.4.0+dev, and sort after the release 0.4.0
+version_schema: none # else X.Y+dev would become X.Y.0+dev, and sort after the release X.Y.0
 section: net
 priority: optional
 maintainer: ${MAINTAINER}
@@ -37,7 +37,7 @@ contents:
   - { src: webpage/files/uplot.license.txt, dst: /usr/share/doc/edgeproxy/uplot.license.txt, file_info: { mode: 0644 } }
   - { src: dist/package/changelog.gz, dst: /usr/share/doc/edgeproxy/changelog.gz, packager: deb }
   - { src: deploy/package/lintian-overrides, dst: /usr/share/lintian/overrides/edgeproxy, packager: deb, file_info: { mode: 0644 } }
-  - { src: docs/troubleshooting.md, dst: /usr/share/doc/edgeproxy/troubleshooting.md, type: symlink, file_info: { mode: 0777 } } # the help of 0.3 names it
+  - { src: docs/troubleshooting.md, dst: /usr/share/doc/edgeproxy/troubleshooting.md, type: symlink, file_info: { mode: 0777 } } # a short path for the anchors in warnings
   - { src: deploy/package/needrestart.conf, dst: /etc/needrestart/conf.d/edgeproxy.conf, type: config|noreplace, file_info: { mode: 0644 } }
   - { dst: /etc/edgeproxy, type: dir, file_info: { mode: 0750 } }
 scripts:

@@ -57,8 +57,8 @@ source_time() {
 }
 
 # source_version prints the version of this source tree. A clean checkout of the tag v0.4.1 is 0.4.1.
-# Anything else is BASE+dev.COMMIT_TIME. BASE is the version in the source, such as 0.4, or the last tag if
-# that is higher. dpkg and rpm sort 0.4+dev.TIME before 0.4.0. Uncommitted changes add the time of the build.
+# Anything else is BASE+dev.COMMIT_TIME. BASE is the version in the source, X.Y, or the last tag if
+# that is higher. dpkg and rpm sort X.Y+dev.TIME before X.Y.0. Uncommitted changes add the time of the build.
 source_version() {
 	local tag='' dirty='' base
 	if has_history; then

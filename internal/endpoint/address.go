@@ -10,8 +10,8 @@ import (
 	"strings"
 )
 
-// The prefixes of an address, and of the column wg_ip. For a POP before 0.6 such a row is invalid. An option would
-// be a second row, and plain text would flow until it arrives.
+// The prefixes of an address, and of the column wg_ip. An option would be a second row,
+// and plain text would flow until it arrives.
 const (
 	SocketPrefix = "unix:"
 	TLSPrefix    = "https://"

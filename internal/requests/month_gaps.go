@@ -25,7 +25,7 @@ func (m *Month) RecordDowntime(ctx context.Context, self, path string) {
 	isWritable := touch(path) // otherwise the last process may not have touched it either
 	if err == nil && isWritable && m.started.Sub(info.ModTime()) > minDowntime {
 		m.AddWarning(PastWarning{Severity: outage, Subject: "POP " + self, Help: "pop-does-not-answer", State: Ended,
-			Text: "POP " + self + " did not run, or ran a version before 0.7", Began: info.ModTime(), LastSeen: m.started})
+			Text: "POP " + self + " did not run", Began: info.ModTime(), LastSeen: m.started})
 		m.save() // a crash must not lose it
 	}
 	defer touch(path)

@@ -163,10 +163,6 @@ func TestPathsAreFoldedOnlyWhenAsked(t *testing.T) {
 	}
 	expectSums(t, "by=path&fold=true", "/v2/:id=3 /caf%C3%A9=1 /v2/:id.json=1 /v2/settings=1", l)
 	expectSums(t, "by=path&path=/v2/:id.", "/v2/7.json=1", l)
-	q, _ := requests.ParseQuery(url.Values{"by": {"path"}, "fold": {"true"}}, time.Now())
-	if merged := requests.Merge(q, []requests.Result{search(t, q.ForPeers(false).Encode(), l)}); merged.Sums[0].Count != 3 {
-		t.Errorf("from an older POP: %+v", merged.Sums)
-	}
 }
 
 func TestPeriodsOfTheMonth(t *testing.T) {
@@ -178,7 +174,7 @@ func TestPeriodsOfTheMonth(t *testing.T) {
 		values, _ := url.ParseQuery("app=web&" + parameters)
 		q, err := requests.ParseQuery(values, now)
 		if err == nil {
-			_, err = requests.ParseQuery(q.ForPeers(true), now.Add(time.Minute))
+			_, err = requests.ParseQuery(q.ForPeers(), now.Add(time.Minute))
 		}
 		if (err == nil) != isValid {
 			t.Errorf("%s: %v", parameters, err)

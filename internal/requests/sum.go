@@ -18,7 +18,6 @@ type Sum struct {
 	// FailedAttempts counts, in sums by backend, the attempts that it has not answered, also if another backend then has.
 	FailedAttempts int64 `json:"failed_attempts,omitempty"`
 
-	// POPs before 0.6 add nothing to these.
 	BytesIn   int64 `json:"bytes_in,omitempty"`
 	BytesOut  int64 `json:"bytes_out,omitempty"`
 	CacheHits int64 `json:"cache_hits,omitempty"`

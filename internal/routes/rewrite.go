@@ -24,7 +24,7 @@ func parseRewrite(text string) (string, error) {
 }
 
 // settleRewrite leaves a changed route only one of strip and rewrite: the given one. A rewrite to / becomes strip,
-// which older POPs can read.
+// which means the same.
 func (r Route) settleRewrite(given map[string][]string) error {
 	newStrip := len(given["strip"]) > 0 && r.Value("strip") != ""
 	switch rewrite := r.Value("rewrite"); {

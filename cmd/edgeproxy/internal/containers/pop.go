@@ -22,7 +22,7 @@ const (
 var containerSuffix = regexp.MustCompile(fmt.Sprintf(`^-.+-([0-9a-f]{%d})$`, idDigits))
 
 // followPOPs reports to the first POP that answers, and corrects its backends, until ctx ends. It logs no errors of
-// POPs: the agents of the containers do, and a POP before 0.4 does not know the request.
+// POPs: the agents of the containers do.
 func (w *watcher) followPOPs(ctx context.Context, pops []*api.Client) {
 	for reached := true; ctx.Err() == nil; {
 		pause, wasReached := besideInterval, reached

@@ -4,8 +4,8 @@
 //	applied, err := pop.Apply(ctx, plan.File, api.ApplyOptions{})
 //	missing := plan.Check(ctx, pop)            // nil once the site responds
 //
-// It uses only the API of 0.5. The name of a new app follows from the host name, so two machines that expose the same
-// host at once write the same service.
+// The name of a new app follows from the host name, so two machines that expose the same host at once
+// write the same service.
 package expose
 
 import (

@@ -8,6 +8,4 @@
 //	err = m.Write()
 //	err = setup.StartService(ctx)
 //	token, err = m.Token(ctx)              // for the next machine
-//
-// It writes only settings that 0.2 knows, so that a POP can be rolled back.
 package setup

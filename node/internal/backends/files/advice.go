@@ -53,7 +53,7 @@ func (s *Servers) WhyHidden(b *mesh.Backend, path, opened string) string {
 		return ""
 	}
 	r := &http.Request{Method: http.MethodGet, URL: u, Header: http.Header{fileheader.Opened: {opened}}}
-	hasGuard := func(implied string) bool { return s.RestrictAll(b, r, implied) }
+	hasGuard := func(implied string) bool { return s.restrictAll(b, u.EscapedPath(), implied) }
 	why, _ := within(checkTimeout, func() string { return s.dirOf(b).WhyHidden(r, hasGuard) })
 	return why
 }

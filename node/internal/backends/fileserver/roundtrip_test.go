@@ -45,7 +45,7 @@ func TestNewSpellingsAreOnlyForPOPsThatGuardThem(t *testing.T) {
 		"srv/site/node_modules/.pnpm/x/y", "srv/site/node_modules/.pnpm/.env", "srv/site/.pnpm/x", "srv/key", "srv/site/out.html -> ../key"))
 	for _, c := range []struct {
 		path, want string
-		older      int
+		unguarded  int
 	}{
 		{"/a", "site/a.html", 404}, {"/blog", "site/blog.html", 404}, {"///blog//1", "blog/1.html", 404}, {"/b", "site/b|", 200},
 		{"/node_modules/.pnpm/x/y", "x/y", 200}, {"/a/", "404", 404}, {"/blog%2F1", "404", 404},
@@ -55,8 +55,8 @@ func TestNewSpellingsAreOnlyForPOPsThatGuardThem(t *testing.T) {
 		if got := w.Body.String() + "|" + w.Header().Get(fileheader.Hidden); !strings.Contains(got, c.want) {
 			t.Errorf("%s: %q, want %q", c.path, got, c.want)
 		}
-		if w = request(d, "GET", c.path); w.Code != c.older || w.Header()[fileheader.Hidden] != nil {
-			t.Errorf("%s for an older POP: %d with %v", c.path, w.Code, w.Header())
+		if w = request(d, "GET", c.path); w.Code != c.unguarded || w.Header()[fileheader.Hidden] != nil {
+			t.Errorf("%s without a site: %d with %v", c.path, w.Code, w.Header())
 		}
 	}
 }
@@ -146,10 +146,10 @@ func TestKeptFileFollowsTheDisk(t *testing.T) {
 
 func TestKeptFileIsCheckedAgain(t *testing.T) {
 	for name, moves := range map[string][]string{
-		"its folder leaves the directory":    {"srv/1/js", "js", "to-js", "srv/1/js"},
-		"the directory leaves the roots":     {"srv/1", "1", "to-1", "srv/1"},
-		"the next release links to the last": {"srv/next", "srv/site"},
-		"it becomes private":                 nil,
+		"its funguarded leaves the directory": {"srv/1/js", "js", "to-js", "srv/1/js"},
+		"the directory leaves the roots":      {"srv/1", "1", "to-1", "srv/1"},
+		"the next release links to the last":  {"srv/next", "srv/site"},
+		"it becomes private":                  nil,
 	} {
 		top := tree(t, "srv/site -> 1", "srv/1/js/a", "to-js -> @/js", "to-1 -> @/1", "srv/next -> 2", "srv/2/js -> ../1/js")
 		virtualtime.Test(t, func(t *testing.T) {

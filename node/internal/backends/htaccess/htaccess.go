@@ -108,8 +108,7 @@ func (p Path) merge(matches func(*section) truth) ruling {
 	return merged.result()
 }
 
-// outline is what a file says about its directory as a whole. Version 0.7 knows nothing else, so a change here can
-// publish files at an upgrade.
+// outline is what a file says about its directory as a whole. A change here can publish files at an upgrade.
 type outline struct {
 	deniesAll  bool // all names, to all clients
 	admitsAll  bool // all clients, to at least some names

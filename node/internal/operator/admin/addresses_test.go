@@ -5,14 +5,14 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
-	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
 	"github.com/edgeproxy/edgeproxy/node/internal/operator/admin"
 )
 
@@ -67,20 +67,33 @@ func TestTheIDOfASpreadRowLeavesRoomForAnAddress(t *testing.T) {
 	}
 }
 
-func TestSpreadAndRegionsNeedForceBesideAnOlderPOP(t *testing.T) {
+// markAsNew sets IsNew for an option until the test ends. The test must not be parallel.
+func markAsNew(t *testing.T, table, option string) {
+	all := mesh.Tables.Get(table).Options
+	c := &all[slices.IndexFunc(all, func(c schema.Column) bool { return c.Name == option })]
+	c.IsNew = true
+	t.Cleanup(func() { c.IsNew = false })
+}
+
+func TestANewOptionNeedsForceBesideAnOlderPOP(t *testing.T) {
+	markAsNew(t, "backends", "spread")
+	markAsNew(t, "services", "access_log")
 	p := openNamedBackend(t)
-	pops := poplist.List{Peers: []poplist.POP{{Name: "old", Tags: map[string]string{poptags.Level: "2"}}}}
-	lacking := func(ability string) []string { return pops.Lacking(poplist.Ability(ability)) }
-	p.Admin = admin.New(admin.Config{Listen: func() string { return "" }, Now: p.time, Lacking: lacking}, p.router, p)
-	const file = "backends: {w1: {app: web, region: eu, addr: 'web.invalid:80', "
+	older := []string{"old"}
+	p.Admin = admin.New(admin.Config{Listen: func() string { return "" }, Now: p.time, Older: func() []string { return older }}, p.router, p)
 	for _, c := range []command{
-		setBackend("w1", "spread", true), setBackend("w1", "pop", "region:eu"), apply(file + "spread: true}}"), apply(file + "pop: 'region:eu'}}"),
+		setBackend("w1", "spread", true), apply("backends: {w1: {app: web, region: eu, addr: 'web.invalid:80', spread: true}}"),
+		setService("web", "access_log", true), apply("services: {web: {access_log: true}}"),
 	} {
 		if err := p.run(t.Context(), c); err == nil || !strings.Contains(err.Error(), "not supported by POP old") {
 			t.Errorf("%s: %v", c.name, err)
 		}
 	}
-	must(t, p.run(t.Context(), setBackend("w1", "spread", true, "pop", "region:eu", "force", true)))
+	must(t, p.run(t.Context(), setService("web", "early_data", true))) // it is not new
+	must(t, p.run(t.Context(), setBackend("w1", "spread", true, "force", true)))
+	must(t, p.run(t.Context(), setBackend("w1", "spread", false)))
+	older = nil
+	must(t, p.run(t.Context(), setBackend("w1", "spread", true)))
 }
 
 func TestAChangeOfAReplicaNamesTheCommandsThatWork(t *testing.T) {

@@ -48,7 +48,7 @@ func (f *File) addForEachPOP(e *entry) {
 }
 
 // checkApps warns of backends that get no app and do not say so. It refuses a new one in the short form, which has no
-// region, because "pop: eu" for "pop: [eu]" is an easy slip. Exports before 0.6 have such entries on purpose.
+// region, because "pop: eu" for "pop: [eu]" is an easy slip. Stored exports from before 0.6 have such entries on purpose.
 func (f *File) checkApps(p *Plan, stored map[string]*entry, force bool) {
 	const risk = "the default listener may serve the backend without the restrictions of any service"
 	var names []string

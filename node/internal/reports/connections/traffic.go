@@ -25,7 +25,7 @@ func (c *Connections) Traffic(ctx context.Context) api.Traffic {
 	answers, silent := c.askTraffic(ctx, pops.Peers, true)
 	silent = append(silent, pops.Missing...)
 	for peer, a := range answers {
-		if a == nil { // a POP before 0.3
+		if a == nil { // the answer lacks the traffic
 			silent = append(silent, peer)
 		} else {
 			addTraffic(sum, *a)

@@ -29,9 +29,7 @@ type echo struct {
 }
 
 func (e *echo) POPs() *poplist.List {
-	eu := poplist.POP{Name: "eu", Alive: true, Tags: map[string]string{}}
-	poplist.AddAbilities(eu.Tags, poplist.Own)
-	return &poplist.List{Peers: []poplist.POP{eu}}
+	return &poplist.List{Peers: []poplist.POP{{Name: "eu", Alive: true}}}
 }
 
 func (e *echo) Send(peer, key string, body []byte) {

@@ -18,14 +18,14 @@ type Failure struct {
 	Served, Failed uint64
 	Seconds        int // length of the period in which Served and Failed were counted
 
-	// These are zero from a POP before 0.5. All but Since are from an outcome.Outage.
+	// All but Since are from an outcome.Outage.
 	Since        uint32 // Unix time
 	Status       int
 	Place, Where string // the name of its place, and all places for people
 
 	Last   uint32 // Unix time of the last failure of an outcome.Outage; 0 if unknown
 	Detail string // why clients find no backend, the gRPC status of server errors, or ""; see Cause
-	Extent string // api.Partial or api.Total; "" from a POP before 0.7
+	Extent string // api.Partial or api.Total
 	target string // the app whose backends have failed a site, or ""; it is not sent
 }
 
@@ -46,7 +46,7 @@ type report struct {
 // The topics and formats of notes. Later versions may append to the texts.
 const (
 	clientsTopic, clientsFormat = "new", "%d %d"
-	failingTopic, failingFormat = "fail", "%d %d %d %s %d %d %q %q %q %d %q" // four values before 0.5, eight before 0.6, ten before 0.7
+	failingTopic, failingFormat = "fail", "%d %d %d %s %d %d %q %q %q %d %q"
 
 	maxFailing = 32 // apps in a report
 )
@@ -73,9 +73,9 @@ func parseReport(peer route.Reported) report {
 	}
 	for _, n := range peer.Notes(failingTopic) {
 		var f Failure
-		values, _ := fmt.Sscanf(n.Text, failingFormat, &f.Served, &f.Failed, &f.Seconds, &f.Reason,
+		_, err := fmt.Sscanf(n.Text, failingFormat, &f.Served, &f.Failed, &f.Seconds, &f.Reason,
 			&f.Since, &f.Status, &f.Place, &f.Where, &f.Detail, &f.Last, &f.Extent)
-		if values >= 4 && len(r.failing) < maxFailing {
+		if err == nil && len(r.failing) < maxFailing {
 			r.failing[strings.ToValidUTF8(n.App, "\uFFFD")] = f
 		}
 	}

@@ -4,8 +4,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
-	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
 	"github.com/edgeproxy/edgeproxy/node/internal/replica/replication"
 )
 
@@ -21,7 +19,6 @@ func TestLimitsOfALargeMesh(t *testing.T) {
 	}
 	small := func(p *fakePOP) { p.facts.Size.POPs-- }
 	strict := func(p *fakePOP) { p.facts.StrictLimits = true }
-	older := func(p *fakePOP) { p.third.Tags[poptags.Level] = "1" }
 	dead := func(p *fakePOP) { p.third.Alive, p.third.Failed = false, true }
 	larger := func(p *fakePOP) { p.facts.Size.POPs++ }
 	type steps = []func(*fakePOP)
@@ -32,19 +29,15 @@ func TestLimitsOfALargeMesh(t *testing.T) {
 		"no limit":              {steps{func(p *fakePOP) { p.addBackend("db-1", "db") }}, "", ""},
 		"removed backend":       {steps{func(p *fakePOP) { p.addBackend("db-1", "db", "hard_limit", int64(30), "deleted", int64(1)) }}, "", ""},
 		"small mesh":            {steps{limited, rate, small}, "", ""},
-		"strict":                {steps{limited, strict, older}, "", ""},
+		"strict":                {steps{limited, strict}, "", ""},
 		"TCP at its POP":        {steps{atPOP}, "", ""},
-		"TCP without a POP":     {steps{limited, atPOP}, "limit of db; raise fanout_limit on all POPs, or turn strict_limits on at all POPs, or give", "upgrade"},
-		"TCP beside 0.7":        {steps{atPOP, older}, "upgrade POP za", "--pop"},
-		"TCP beside a dead 0.7": {steps{atPOP, older, dead}, "upgrade POP za", "--pop"},
+		"TCP without a POP":     {steps{limited, atPOP}, "limit of db; raise fanout_limit on all POPs, or turn strict_limits on at all POPs, or give", "forget"},
 		"HTTP at its POP":       {steps{atPOP, http}, "strict_limits", "--pop"},
 		"rate limit":            {steps{rate, strict}, "rate limits of web; raise fanout_limit", "strict_limits"},
-		"dead POP is the cause": {steps{limited, dead}, `(za), so run "edgeproxy pop forget"`, "upgrade"},
+		"dead POP is the cause": {steps{limited, dead}, `(za), so run "edgeproxy pop forget"`, "rate limits"},
 		"dead POP is not":       {steps{limited, dead, larger}, "has 4 POPs", "forget"},
 	} {
-		us, eu := twoPOPs()
-		poplist.AddLevel(eu.self.Tags)
-		poplist.AddLevel(us.third.Tags)
+		us, _ := twoPOPs()
 		us.facts.Size = replication.Size{POPs: 3, FanoutLimit: 2}
 		for _, step := range c.steps {
 			step(us)

@@ -92,7 +92,7 @@ func received(v *view) (all []api.Warning) {
 			}
 		}
 	}
-	for _, p := range v.pops.Alive { // a POP before 0.4 sends no warnings
+	for _, p := range v.pops.Alive { // the state is a membership tag, so it arrives even if the reports do not
 		w := api.Warning{Help: "pop-not-ready", Severity: risk, Subject: p.Name, Text: p.Name + " is not ready: its state is failing; run edgeproxy status on it"}
 		if p.State == frontdoor.Failing && pops[keyOf(w)] == nil {
 			add(p.Name, w)

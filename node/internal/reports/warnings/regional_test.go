@@ -8,8 +8,6 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
 	"github.com/edgeproxy/edgeproxy/internal/ways"
-	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
-	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
 	"github.com/edgeproxy/edgeproxy/node/internal/replica/replication"
 	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -32,9 +30,6 @@ func (p *fakePOP) setOption(key, value string) {
 // addFarApp gives the POP the HTTP app web, with a limited backend beside the other POP, which is 150 ms away.
 func (p *fakePOP) addFarApp(options ...string) {
 	p.peer.self.Region, p.facts.Pings = "eu", map[string]time.Duration{"eu": 150 * time.Millisecond}
-	for _, pop := range []poplist.POP{p.self, p.peer.self, p.third} {
-		poplist.AddLevel(pop.Tags)
-	}
 	p.addService("web", ":80", options...)
 	p.addBackend("far", "web", "region", "eu", "hard_limit", int64(4))
 }
@@ -106,7 +101,6 @@ func TestWhoIsAdvisedRegionalQueues(t *testing.T) {
 			p.facts.Pings["za"] = time.Second
 		}, many, long},
 		"no limit there":   {func(p *fakePOP) { p.addBackend("far-2", "web", "region", "eu") }, many, long},
-		"a POP of 1.0":     {func(p *fakePOP) { p.third.Tags[poptags.Level] = "4" }, many, long},
 		"strict limits":    {func(p *fakePOP) { p.facts.StrictLimits = true }, many, long},
 		"h2c":              {func(p *fakePOP) { p.rows.NamedOptions[0][1] = "h2c" }, many, long},
 		"the option is on": {func(p *fakePOP) { p.setOption("services/web/regional_queues", "1") }, many, long},

@@ -7,6 +7,7 @@ import (
 	"os"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -17,6 +18,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/frontdoor"
 	"github.com/edgeproxy/edgeproxy/history"
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
+	"github.com/edgeproxy/edgeproxy/internal/protocol"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backends/health"
@@ -77,9 +79,7 @@ func (p *fakePOP) POPs() *poplist.List {
 }
 
 func member(name string) poplist.POP {
-	p := poplist.POP{Name: name, Region: "us", Alive: true, Tags: map[string]string{poptags.Tunnel: "1"}}
-	poplist.AddAbilities(p.Tags, poplist.Own)
-	return p
+	return poplist.POP{Name: name, Region: "us", Alive: true, Tags: map[string]string{poptags.Protocol: strconv.Itoa(protocol.Current)}}
 }
 
 func twoPOPs() (us, eu *fakePOP) {
@@ -267,16 +267,6 @@ func TestAdviceOfALaterVersionIsNoWarning(t *testing.T) {
 	}
 }
 
-func TestOldPOPIsNoWarningUntilARowNeedsIt(t *testing.T) {
-	_, eu := twoPOPs()
-	eu.third.Tags = nil
-	eu.addService("web", ":80")
-	eu.addBackend("a", "web")
-	if all := eu.list(); len(all) > 0 {
-		t.Errorf("%+v", all)
-	}
-}
-
 func TestOutageStaysOneWarningWhileItsReasonChanges(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		us, _ := twoPOPs()
@@ -338,5 +328,14 @@ func TestBackendOfAJoiningPOPIsNotLost(t *testing.T) {
 	us.facts.Joining = []string{"gone"}
 	if all := us.list(); len(all) > 0 {
 		t.Errorf("warnings: %+v", all)
+	}
+}
+
+func TestAllAdviceIsApartFromTheWarnings(t *testing.T) {
+	us, _ := twoPOPs()
+	causes["maintenance"](us)
+	us.list()
+	if list, hints := us.tracker.List(); len(list) != 0 || len(hints) != 1 || hints[0].Help != "maintenance" {
+		t.Errorf("warnings %+v, advice %+v", list, hints)
 	}
 }

@@ -19,7 +19,7 @@ import (
 func TestOneOutageIsOneSentence(t *testing.T) {
 	us, _ := twoPOPs()
 	us.changes = []history.Change{{ID: "eu:8", At: 1e12 + 60e3}, {ID: "eu:7", At: 1e12 - 60e3}}
-	us.failing = []outcomes.Failure{{POP: "eu", App: "web", Reason: "timeout", Failed: 3}, // from an older version
+	us.failing = []outcomes.Failure{{POP: "eu", App: "web", Reason: "timeout", Failed: 3}, // without details
 		{POP: "us", App: "web", Reason: outcome.ByPOP, Served: 1, Failed: 9, Seconds: 20, Since: 1e9, Status: 429, Where: "/cart"}}
 	const want = "web: 12 of 13 clients failed at eu, us for /cart in the last 20 s: a route or the POP answers with status 429; " +
 		"it began at 2001-09-09 01:46:40 UTC, 1m0s after the change eu:7"

@@ -10,9 +10,9 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/system/atomicfile"
 )
 
-// savedAddrs is the JSON in Config.File. Version 0.3 reads it too, and uses only the first kind of key:
+// savedAddrs is the JSON in Config.File. It has these keys:
 //
-//	NAME            an address in use
+//	NAME            an address in use; only in stored files of 1.1 and earlier
 //	NAME ADDRESS    each address of the name
 //	NAME  ID        the address of a backend; two blanks
 type savedAddrs map[string]netip.Addr
@@ -22,9 +22,7 @@ func (s savedAddrs) add(name string, a answer) {
 		s[name+" "+addr.String()] = addr
 	}
 	for id, addr := range a.chosen {
-		if s[name+"  "+id] = addr; addr.Compare(s[name]) > 0 {
-			s[name] = addr
-		}
+		s[name+"  "+id] = addr
 	}
 }
 

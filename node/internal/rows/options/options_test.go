@@ -4,12 +4,14 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
-	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/rows/options"
 )
 
@@ -19,8 +21,12 @@ func TestPutAndDelete(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer store.Close()
+	all := mesh.Tables.Get("services").Options
+	option := &all[slices.IndexFunc(all, func(c schema.Column) bool { return c.Name == "restrict_private" })]
+	option.IsNew = true
+	defer func() { option.IsNew = false }()
 	put := func(app string, change options.Change) func(*sqlite.Tx) error {
-		change.Lacking = func(string) []string { return []string{"eu-1"} }
+		change.Older = func() []string { return []string{"eu-1"} }
 		return func(tx *sqlite.Tx) error { return options.Put(tx, sqlite.Services, app, change) }
 	}
 	private, public := map[string]any{"private": true}, map[string]any{"private": false}
@@ -28,7 +34,7 @@ func TestPutAndDelete(t *testing.T) {
 
 	err = store.Write(t.Context(), put("a", options.Change{Values: private}))
 	if !errors.Is(err, api.ErrConflict) || !strings.Contains(err.Error(), "eu-1") {
-		t.Errorf("an option that a POP lacks: %v", err)
+		t.Errorf("a new option beside an older POP: %v", err)
 	}
 	for _, step := range []struct {
 		name  string
@@ -51,35 +57,6 @@ func TestPutAndDelete(t *testing.T) {
 		})
 		if err != nil || fmt.Sprint(ids) != fmt.Sprint(step.want) {
 			t.Errorf("%s: %q, %v; want %q", step.name, ids, err, step.want)
-		}
-	}
-}
-
-func TestChecksThatAPOPLacks(t *testing.T) {
-	for check, refused := range map[string]bool{"grpc": true, " grpcs service=a": true, "https": false, "http path=/grpc": false} {
-		change := options.Change{Values: map[string]any{"health_check": check}, Lacking: func(ability string) []string {
-			return map[string][]string{"grpc-checks": {"old"}}[ability]
-		}}
-		if err := change.CheckKnown(sqlite.Services); errors.Is(err, api.ErrConflict) != refused {
-			t.Errorf("%q: %v", check, err)
-		}
-	}
-}
-
-func TestWordsOfRoutesThatAPOPLacks(t *testing.T) {
-	for words, refused := range map[string]bool{
-		"response_header=-A response_header=+B:1": true, "response_header=A:1 response_header=A:2": true, "request_header=A:1 request_header=A:2": true,
-		"response_header=Vary:A response_header=B:+1 request_header=B:{client}": false,
-	} {
-		change := options.Change{Values: map[string]any{"routes": "/ " + words}, Lacking: func(ability string) []string {
-			return map[string][]string{"target-options": {"old"}}[ability]
-		}}
-		if err := change.CheckKnown(sqlite.Services); errors.Is(err, api.ErrConflict) != refused {
-			t.Errorf("%s: %v", words, err)
-		}
-		change.Routes, _ = routes.Parse("/ " + words)
-		if err := change.CheckKnown(sqlite.Services); err != nil {
-			t.Errorf("%s is in use already: %v", words, err)
 		}
 	}
 }

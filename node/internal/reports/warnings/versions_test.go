@@ -1,0 +1,34 @@
+package warnings
+
+import (
+	"strconv"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/internal/protocol"
+	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
+)
+
+func TestPOPTooOldNamesThePOPItsVersionAndBothWays(t *testing.T) {
+	const rest = ", which is too old to exchange rows with this POP; " +
+		"upgrade it to 1.1 first and then to this version, or stop all POPs and start the new version on each"
+	for _, c := range []struct{ version, tag, want string }{
+		{"", "", "POP za runs version unknown" + rest},
+		{"0.6", "", "POP za runs version 0.6" + rest},
+		{"1.0", "4", "POP za runs version 1.0" + rest},
+		{"1.1", "5", ""},
+		{"this one", strconv.Itoa(protocol.Current), ""},
+		{"the next", strconv.Itoa(protocol.Current + 1), ""},
+	} {
+		us, _ := twoPOPs()
+		us.third.Version, us.third.Tags[poptags.Protocol] = c.version, c.tag
+		var got string
+		for _, w := range us.list() {
+			if w.Help == "pop-too-old" {
+				got += w.Text
+			}
+		}
+		if got != c.want {
+			t.Errorf("version %q: got %q, want %q", c.version, got, c.want)
+		}
+	}
+}
