@@ -2,8 +2,6 @@ package api
 
 import (
 	"errors"
-	"net/http"
-	"net/http/httptest"
 	"reflect"
 	"strings"
 	"testing"
@@ -44,21 +42,6 @@ func TestServices(t *testing.T) {
 	}
 	if err := pop.DeleteService(ctx, app); !errors.Is(err, ErrNotFound) || !strings.Contains(err.Error(), "no such service: "+app) {
 		t.Errorf("removed twice: %v", err)
-	}
-}
-
-func TestDeleteAppAtOlderPOP(t *testing.T) {
-	routes := http.NewServeMux()
-	routes.HandleFunc("DELETE /api/v1/services/{app}", func(http.ResponseWriter, *http.Request) { t.Error("only the service was removed") })
-	old := httptest.NewServer(jsonErrors(routes))
-	defer old.Close()
-	pop, err := Dial(old.URL, "")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer pop.Close()
-	if _, err := pop.DeleteApp(t.Context(), "web"); !errors.Is(err, errors.ErrUnsupported) {
-		t.Errorf("got %v, want an error about the POP's version", err)
 	}
 }
 

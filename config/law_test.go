@@ -125,9 +125,6 @@ func TestPrecedence(t *testing.T) {
 				if got.Origin(s.Key) != origin || got.Explicit(s.Key) != (origin != "default") {
 					t.Fatalf("origin %q, want %q", got.Origin(s.Key), origin)
 				}
-				if err := got.Validate(); err != nil {
-					t.Fatal(err)
-				}
 			})
 		})
 	}

@@ -87,9 +87,6 @@ func (l *loader) addProblems(s Setting, r raw, err error) {
 	}
 	for _, f := range many {
 		from, text := r.from, r.text
-		if from.name == "" {
-			from.name = s.Key // Validate: the value has no source
-		}
 		if f.entry != nil {
 			from.name, text = from.name+"."+f.entry.key, f.entry.text
 			from.line = f.entry.line

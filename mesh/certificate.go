@@ -131,7 +131,7 @@ type CertKey struct {
 // ID returns the id of the row in cert_keys.
 func (k CertKey) ID() string { return k.Key + " " + k.POP }
 
-// ParseCertKey reads a row of cert_keys, with the values in the order of CertKeyColumns. sealed is
+// ParseCertKey reads a row of cert_keys, with the values in the order of its columns. sealed is
 // the encrypted private key. The error is a *FieldError or FieldErrors.
 func ParseCertKey(row []any) (k CertKey, sealed string, err error) {
 	errs := readRow(certKeys, &sealed, row)

@@ -44,7 +44,7 @@ var (
 	})
 )
 
-// ParseDNSRecord reads a row of dns_records, with the values in the order of DNSRecordColumns. The
+// ParseDNSRecord reads a row of dns_records, with the values in the order of its columns. The
 // error is a *FieldError or FieldErrors.
 func ParseDNSRecord(row []any) (DNSRecord, error) {
 	var r DNSRecord

@@ -19,7 +19,7 @@ type Maintenance struct {
 }
 
 // ParsePopMaintenance reads a row of pop_maintenance, with the values in the order of
-// PopMaintenanceColumns. The error is a *FieldError or FieldErrors.
+// its columns. The error is a *FieldError or FieldErrors.
 func ParsePopMaintenance(row []any) (Maintenance, error) {
 	return parseRow[Maintenance](popMaintenance, row)
 }

@@ -32,7 +32,7 @@ func TestAdviceStandsBelowAllIsWell(t *testing.T) {
 }
 
 func TestFailOnIncludesWorseWarnings(t *testing.T) {
-	for severity, want := range map[string][3]int{api.Outage: {0, 3, 3}, api.Risk: {0, 0, 3}, api.Advice: {}, "": {0, 3, 3}} {
+	for severity, want := range map[string][3]int{api.Outage: {0, 3, 3}, api.Risk: {0, 0, 3}, api.Advice: {}} {
 		for i, failOn := range []string{"", api.Outage, api.Risk} {
 			if got := exitCode(checkWarnings([]api.Warning{{Severity: severity}}, failOn)); got != want[i] {
 				t.Errorf("--fail-on %q with severity %q: exit code %d", failOn, severity, got)

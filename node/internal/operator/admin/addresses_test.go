@@ -83,13 +83,13 @@ func TestANewOptionNeedsForceBesideAnOlderPOP(t *testing.T) {
 	p.Admin = admin.New(admin.Config{Listen: func() string { return "" }, Now: p.time, Older: func() []string { return older }}, p.router, p)
 	for _, c := range []command{
 		setBackend("w1", "spread", true), apply("backends: {w1: {app: web, region: eu, addr: 'web.invalid:80', spread: true}}"),
-		setService("web", "access_log", true), apply("services: {web: {access_log: true}}"),
+		set("web", "access_log", true), apply("services: {web: {access_log: true}}"),
 	} {
 		if err := p.run(t.Context(), c); err == nil || !strings.Contains(err.Error(), "not supported by POP old") {
 			t.Errorf("%s: %v", c.name, err)
 		}
 	}
-	must(t, p.run(t.Context(), setService("web", "early_data", true))) // it is not new
+	must(t, p.run(t.Context(), set("web", "early_data", true))) // it is not new
 	must(t, p.run(t.Context(), setBackend("w1", "spread", true, "force", true)))
 	must(t, p.run(t.Context(), setBackend("w1", "spread", false)))
 	older = nil
@@ -120,5 +120,15 @@ func TestAForgottenRegionGetsAWarningAtOnce(t *testing.T) {
 		if err != nil || strings.Contains(strings.Join(b.Warnings, ""), "backend set w2 --pop region:") != c.want {
 			t.Errorf("%+v: %q, %v", c, b.Warnings, err)
 		}
+	}
+}
+
+func TestAStoredFenceIsNotExported(t *testing.T) {
+	p := openNamedBackend(t)
+	must(t, p.run(t.Context(), set("web", "access_log", true)))
+	must(t, p.run(t.Context(), plainSQL("INSERT INTO options VALUES ('services/web/restrict_send_expect', '1'), ('services/web/restrict_later', '1')")))
+	file, err := p.Export(t.Context())
+	if text := string(file); err != nil || strings.Contains(text, "send_expect") || !strings.Contains(text, "later") {
+		t.Errorf("%v, and the export is:\n%s", err, file)
 	}
 }

@@ -89,7 +89,7 @@ func (s *section) entries(tables map[string][][]any) []*entry {
 	for _, row := range tables[sqlite.Options.Name] {
 		table, id, option := schema.CutOptionID(fmt.Sprintf("%s", row[0])) // text or a blob
 		if s == serviceSection && option == schema.Fence {
-			continue // POPs keep it by themselves
+			continue // it has no effect
 		}
 		if _, isText := row[0].(string); table == s.table.Name && schema.Restricts(option) && (s.setting(option) == nil || !isText) {
 			entryOf(id).unknown = append(entryOf(id).unknown, [2]string{option, fmt.Sprintf("%s", cmp.Or(row[1], any("")))})

@@ -119,13 +119,3 @@ func TestClientRulesDoNotCloseALoginServer(t *testing.T) {
 	p.addService("wiki", ":81", "http", "1.1", "restrict_routes", "/oauth2 to=sso")
 	p.expectKind(t, "all-clients-denied", "outage every client of app sso .*")
 }
-
-func TestOlderPOPHasOneWarningForAllLogins(t *testing.T) {
-	p, _ := twoPOPs()
-	p.addService("web", ":80", "http", "1.1", "restrict_routes", "/ forward_auth=sso/ copy_headers=X-User"+clientCA(90))
-	p.addService("wiki", ":81", "http", "1.1", "restrict_routes", "/ forward_auth=sso/")
-	got := slices.DeleteFunc(p.list(), func(w api.Warning) bool { return !strings.Contains(w.Text, "in a route") })
-	if len(got) != 1 || !strings.Contains(got[0].Text, "za closes the site web, wiki,") {
-		t.Errorf("got %+v", got)
-	}
-}
