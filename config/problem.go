@@ -32,7 +32,7 @@ func (p Problem) String() string {
 	return printable(s)
 }
 
-// Problems is the error of Load and Validate: everything that is wrong, at once.
+// Problems is the error of Load: everything that is wrong, at once.
 type Problems []Problem
 
 // Error returns one line for each problem.
@@ -87,9 +87,6 @@ func (l *loader) addProblems(s Setting, r raw, err error) {
 	}
 	for _, f := range many {
 		from, text := r.from, r.text
-		if from.name == "" {
-			from.name = s.Key // Validate: the value has no source
-		}
 		if f.entry != nil {
 			from.name, text = from.name+"."+f.entry.key, f.entry.text
 			from.line = f.entry.line
