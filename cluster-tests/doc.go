@@ -10,7 +10,7 @@
 //	operator     the API, tokens, status, changes and the web page
 //	process      one POP's start, settings, drain, restart and upgrade
 //	regions      requests that queue at a POP of a far region
-//	replication  members, cluster keys, released versions, and equal rows through faults
+//	replication  members, cluster keys, the last release, old files, and equal rows through faults
 //	services     TCP and TLS services, and which clients they admit
 //	sites        HTTP services: certificates, routes, the cache and limits
 //	storage      routing.db: changes by SQL, copies, damage and failing disks

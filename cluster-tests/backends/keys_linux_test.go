@@ -218,32 +218,22 @@ func checkNothingIsSent(t *testing.T, m *keyMesh) {
 	}
 }
 
-// TestKeysOfASinglePOP: no other POP has the table, so the old process must hand it over. Version 1.0 ignores it and the option.
+// TestKeysOfASinglePOP: no other POP has the table, so the old process must hand it over, also to and from the last release.
 func TestKeysOfASinglePOP(t *testing.T) {
 	needs.Declare(t, needs.Root)
 	m := planKeyMesh(t, 1)
-	p, released := m.POPs[0], harness.BuildCommit(t, "12395739")
+	p, released := m.POPs[0], harness.BuildLastRelease(t)
 	p.Program = filepath.Join(t.TempDir(), "edgeproxy")
 	installProgram(t, p, harness.Binary)
 	m.start(t, 1)
 	s := m.addService(t, "tools", "header:Session", "--http")
 	s.addBackends(t, "tools", 1, 3)
 	assigned := s.assign(t, p, newSecrets())
-	p.Upgrade(t)
-	assigned.expectAt(t, p)
-
-	installProgram(t, p, released)
-	p.Upgrade(t)
-	backend := s.backendOf(t, p, "")
-	for value := range assigned.backends {
-		if got := s.backendOf(t, p, value); got != backend {
-			t.Fatalf("after the rollback, one address reaches %s and %s", backend, got)
-		}
+	for _, program := range []string{harness.Binary, released, harness.Binary} {
+		installProgram(t, p, program)
+		p.Upgrade(t)
+		assigned.expectAt(t, p)
 	}
-
-	installProgram(t, p, harness.Binary)
-	p.Upgrade(t)
-	s.assign(t, p, newSecrets()).expectAt(t, p)
 	if strings.Contains(p.Log.String(), secretPrefix) {
 		t.Error("the log has a key")
 	}

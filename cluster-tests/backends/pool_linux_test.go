@@ -17,11 +17,11 @@ import (
 
 const poolWorkers = 3
 
-// TestPOPsShareSingleWorkers: requests queue at three POPs, while one of them restarts, goes back to 0.9 and returns.
+// TestPOPsShareSingleWorkers: requests queue at three POPs, while one of them restarts, goes back to the last release and returns.
 // No request fails. After each step, one POP alone gets all workers.
 func TestPOPsShareSingleWorkers(t *testing.T) {
 	needs.Declare(t, needs.Time)
-	released := harness.BuildCommit(t, "75009954") // its reports name neither questions nor waiting requests
+	released := harness.BuildLastRelease(t)
 	m := harness.PlanMesh(t, 3, harness.NoHealthChecks, "EDGEPROXY_APP=web", "EDGEPROXY_BACKEND_WAIT_SECS=60")
 	steady, changing := m.POPs[:2], m.POPs[2]
 	changing.Program = filepath.Join(t.TempDir(), "edgeproxy")

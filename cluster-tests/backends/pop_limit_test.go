@@ -191,20 +191,3 @@ func TestSilentPOPBlocksNoSlotsAndKeepsItsClients(t *testing.T) {
 	waitForLinkSlots(t, owner, dbLimit+1)
 	expectRefusal(t, owner)
 }
-
-func TestClientsOfAReleasedPOPAreCountedAndNeverAnsweredFull(t *testing.T) {
-	needs.Declare(t, needs.Time)
-	m := planLargeMesh(t)
-	owner, released := m.POPs[0], m.POPs[1]
-	released.Program = harness.BuildCommit(t, "63c26f2f")
-	startWithDB(t, m)
-
-	open := fillDB(t, released)
-	waitForLinkSlots(t, owner, dbLimit)
-	waitForFullAnswer(t, m.POPs[2])
-	harness.CloseAll(open)
-	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, "db", "up")
-
-	harness.OpenBurst(t, 2*dbLimit, m.POPs...)
-	expectNoFailure(t, m.POPs...)
-}

@@ -16,7 +16,6 @@ import (
 const (
 	redisPassword = "sesame"
 	redisCheck    = `tcp send="AUTH check ` + redisPassword + `\r\nINFO replication\r\nQUIT\r\n" expect=role:master interval=200ms timeout=30s`
-	countFences   = "SELECT count(*) FROM options WHERE id = 'services/redis/restrict_send_expect'"
 )
 
 // askRedis sends a command, and returns an error unless the response is OK.
@@ -67,9 +66,8 @@ func TestWritesFollowThePrimaryOfRedis(t *testing.T) {
 	p.WaitFor(t, func() error { return askRedis(replica, "REPLICAOF NO ONE") })
 	p.WaitFor(t, func() error { return askRedis(listen, "SET a 2") })
 
-	harness.WaitForResult(t, countFences, "1", p)
-	if file := p.MustRun(t, "export"); !strings.Contains(file, redisCheck) || strings.Contains(file, "send_expect") {
-		t.Errorf("the export must have the check, and not its fence:\n%s", file)
+	if file := p.MustRun(t, "export"); !strings.Contains(file, redisCheck) {
+		t.Errorf("the export lacks the check:\n%s", file)
 	}
 	p.SQL(t, "INSERT INTO services (app, health_check) VALUES ('typo', 'tcp send=AUTH "+redisPassword+"')")
 	p.ExpectLog(t, "word 3 is invalid")
@@ -85,47 +83,4 @@ func expectNoPassword(t *testing.T, p *harness.POP) {
 	if all := strings.Join(texts, "\n"); strings.Contains(all, redisPassword) || !strings.Contains(all, "send=(hidden)") {
 		t.Errorf("the password is not hidden:\n%s", all)
 	}
-}
-
-// TestOlderPOPTakesNoReplicaForThePrimary: SQL sets the check, and then one POP returns to 0.8. That POP only
-// connects, so after the primary's end the replica is the only backend that passes there.
-func TestOlderPOPTakesNoReplicaForThePrimary(t *testing.T) {
-	needs.Declare(t, needs.Time, needs.Debian("redis-server"))
-	m := harness.PlanMesh(t, 2, "EDGEPROXY_HEALTH_CHECK=tcp interval=200ms timeout=30s", "EDGEPROXY_REGION=sa", harness.LongConnectTimeout)
-	m.Start(t)
-	today, old := m.POPs[0], m.POPs[1]
-	today.MustRun(t, "service", "add", "redis", "--checks", "primary")
-	today.SQL(t, "UPDATE services SET health_check = '"+redisCheck+"'")
-	primary, _ := addRedisPair(t, today)
-	harness.WaitForResult(t, countFences, "1", old)
-	old.Stop(t)
-	old.Program = harness.BuildCommit(t, "5415f486")
-	old.Start(t)
-	harness.WaitForMesh(t, m.POPs...)
-	harness.WaitForResult(t, "SELECT count(*) FROM backend_health WHERE backend = 'second' AND up", "1", today)
-	today.WaitFor(t, func() error { return today.CheckState("second", "down") })
-	today.WaitFor(t, func() error {
-		if _, out, _ := today.Run(t, "status"); !strings.Contains(out, "pop-too-old") {
-			return fmt.Errorf("no warning about the older POP:\n%s", out)
-		}
-		return nil
-	})
-	err := today.RunCommand("backend", "set", "first", "--health-check", "tcp expect=x")
-	if err == nil || !strings.Contains(err.Error(), "not supported by POP") {
-		t.Errorf("a new check beside the older POP: %v", err)
-	}
-
-	_ = askRedis(primary, "SHUTDOWN")
-	old.WaitFor(t, func() error { return old.CheckState("first", "down") })
-	old.WaitFor(t, func() error { return old.CheckState("second", "up") })
-	if reachRedis(old) == nil {
-		t.Error("the older POP sends clients to the replica")
-	}
-	today.MustRun(t, "service", "set", "redis", "--health-check", "")
-	old.WaitFor(t, func() error { return reachRedis(old) })
-}
-
-// reachRedis returns nil if the default listener leads to any server.
-func reachRedis(p *harness.POP) error {
-	return askRedis(p.ListenAddr(), "SELECT 0")
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // TestUpgradeKeepsASharedLimit: one POP holds all slots of a database, and clients keep asking at a far one. None gets in
-// while that POP goes from 1.0 to this version, or is upgraded again. They do once the slots are free.
+// while that POP goes from the last release to this one, or is upgraded again. They do once the slots are free.
 func TestUpgradeKeepsASharedLimit(t *testing.T) {
 	needs.Declare(t, needs.Root, needs.Machine) // a successor waits only 1.5 s for the reports
 	network, m := harness.NewNamespaces(t, harness.SeedOf(t), false), harness.PlanMesh(t, 2, harness.NoHealthChecks, harness.LongConnectTimeout)
@@ -23,7 +23,7 @@ func TestUpgradeKeepsASharedLimit(t *testing.T) {
 	network.Place(far)
 	network.SetRoundTrip(0, 1, 100*time.Millisecond)
 	far.Program = filepath.Join(t.TempDir(), "edgeproxy")
-	installProgram(t, far, harness.BuildCommit(t, "12395739"))
+	installProgram(t, far, harness.BuildLastRelease(t))
 	m.Start(t)
 	db := harness.StartBackendOn(t, "db", "sa", network.Host)
 	harness.MustRunAt(t, holder, "backend add db --app myapp --region sa --pop= --addr %s --hard %d", db, dbLimit)

@@ -23,7 +23,7 @@ import (
 // data, which website has, a POST is in that link before the POP can know, and cannot be repeated.
 // The same goes for a POST of httptunnel that gets a pooled connection.
 //
-// "rollback" goes to the last release, or to 0.8. "rollback before routes" goes to 0.3, which closes a site that has routes.
+// "rollback" goes to the last release.
 const allowedFailures = `
 event                   | at     | tcp  | passthrough | ordered | files | tunnel | port80 | http | httptunnel | website
 upgrade                 | all    | none | none        | none    | none  | none   | none   | none | none       | none
@@ -56,8 +56,6 @@ ephemeral POP stops     | all    | none | none        | none    | none  | none  
 POP forgotten           | all    | none | none        | none    | none  | none   | none   | none | none       | none
 POP expelled            | all    | none | none        | none    | none  | none   | none   | none | none       | none
 rollback                | all    | none | none        | none    | none  | none   | none   | none | none       | none
-rollback before routes  | it     | none | none        | none    | none  | none   | none   | none | none       | any
-rollback before routes  | others | none | none        | none    | none  | none   | none   | none | none       | none
 return from rollback    | all    | none | none        | none    | none  | none   | none   | none | none       | none
 `
 

@@ -32,8 +32,6 @@ type pop struct {
 	clients  *clientGroup
 	fileRoot string
 	backends []string // ids of those that only this POP reaches
-
-	predatesRegions atomic.Bool // only a process of lastReleaseWithoutRegions runs
 }
 
 // deployment is a mesh with all kinds of services, their apps and clients, and a certificate authority.

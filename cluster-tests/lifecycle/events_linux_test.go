@@ -20,7 +20,7 @@ func upgradeEach(d *deployment) {
 
 // rollBackEach takes one POP after the other back to the last release.
 func rollBackEach(d *deployment) {
-	released := harness.BuildCommit(d.t, harness.Releases[len(harness.Releases)-1])
+	released := harness.BuildLastRelease(d.t)
 	for _, p := range d.pops {
 		replaceProgram(d, "rollback", p, released)
 	}
@@ -33,11 +33,10 @@ func returnFromRollback(d *deployment) {
 	}
 }
 
-// replaceProgram installs a program and runs "edgeproxy upgrade". Open connections go on in the
+// replaceProgram installs a program and runs "edgeproxy pop upgrade". Open connections go on in the
 // old process. When the clients close them, it must end.
 func replaceProgram(d *deployment, event string, p *pop, program string) {
 	d.begin(event, p)
-	p.predatesRegions.Store(false)
 	d.install(p, program)
 	p.Upgrade(d.t)
 	d.waitUntilServed(p)
@@ -46,7 +45,6 @@ func replaceProgram(d *deployment, event string, p *pop, program string) {
 	if err := p.AdoptNewProcess(d.t); err != nil {
 		d.t.Fatal(err)
 	}
-	p.predatesRegions.Store(strings.HasSuffix(program, lastReleaseWithoutRegions))
 }
 
 // addAndRemoveService adds a service with an ordered certificate at the port of the others, and removes it.
@@ -80,8 +78,8 @@ func removeWhileCutOff(d *deployment) {
 	d.waitUntilSettled()
 	for _, p := range d.pops {
 		harness.WaitForResult(d.t, rows, "0", p.POP)
-		harness.WaitForWarning(d.t, p.POP, true, "service ledger was removed")
-		harness.WaitForWarning(d.t, p.POP, true, "backend ledger was removed")
+		harness.WaitForAdvice(d.t, p.POP, true, "service ledger was removed")
+		harness.WaitForAdvice(d.t, p.POP, true, "backend ledger was removed")
 	}
 	d.end()
 }

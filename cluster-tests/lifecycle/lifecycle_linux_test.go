@@ -73,9 +73,7 @@ var groups = map[string][]event{
 		{"unban", unbanGuesser},
 		{"rollback with routes", rollBackEach},
 		{"return from the rollback with routes", returnFromRollback},
-		{"rollback before regions", rollBackBeforeRegions},
 		{"replicas and regions removed", removeReplicasAndRegions},
-		{"rollback before routes", rollBackBeforeRoutes},
 	},
 	"faults": {
 		{"app dead", killApps},

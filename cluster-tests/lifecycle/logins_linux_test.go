@@ -12,7 +12,7 @@ import (
 
 // In one group, the steady clients of one service need both a certificate and a session at a login server.
 const (
-	groupWithLogins   = "policies" // it has no rollback to 0.8, which would close the site
+	groupWithLogins   = "policies"
 	serviceWithLogins = "http"
 	pageWithSession   = "/?session=ann"
 )

@@ -52,7 +52,6 @@ var optionChanges = []optionChange{
 	{flag: "private", to: "true", back: "false", apps: []string{unusedApp}},
 	{flag: "http", to: "h2c", back: "1.1", apps: httpApps},
 	{flag: "keep-alive", to: "5s", back: "0s", apps: httpApps},
-	{flag: "keep-alive-ms", to: "20", back: "0", apps: httpApps},
 	{flag: "plain", to: "serve", back: "redirect", apps: httpApps},
 	{flag: "replay", to: "true", back: "false", apps: httpApps},
 	{flag: "buffer", to: "true", back: "false", apps: httpApps},

@@ -11,9 +11,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
-// lastReleaseWithoutRegions takes "region:us" for the name of a missing POP, and ignores --spread.
-const lastReleaseWithoutRegions = "5415f486"
-
 const (
 	sharedName  = "shared.example.com"  // resolves to sharedAddrs
 	privateName = "private.example.com" // resolves to privateAddrs
@@ -86,35 +83,9 @@ func useReplicasAndRegions(d *deployment) {
 	d.end()
 }
 
-// rollBackBeforeRegions takes us and eu back to a release without replicas and regions, and forward again.
-func rollBackBeforeRegions(d *deployment) {
-	prepareRegionsForRollback(d)
-	released := harness.BuildCommit(d.t, lastReleaseWithoutRegions)
-	for _, p := range d.pops[1:3] {
-		replaceProgram(d, "rollback", p, released)
-	}
-	for _, p := range d.pops[1:3] {
-		replaceProgram(d, "return from rollback", p, harness.Binary)
-	}
-}
-
-// prepareRegionsForRollback takes both options off the backends of eu, as the manual says. It forgets spreadApps, which go on
-// with one replica, and the backends of us, which get no clients until the return.
-func prepareRegionsForRollback(d *deployment) {
-	us, eu := d.pops[1], d.pops[2]
-	d.waitForReplicas(us, eu)
-	d.beginChange(nil, "a POP in place of a region")
-	for _, app := range privateApps {
-		d.run("backend", "set", privateID(app.name, eu), "--pop", eu.name, "--spread=false")
-		us.backends = slices.DeleteFunc(us.backends, func(id string) bool { return id == privateID(app.name, us) })
-	}
-	d.waitForRows()
-	d.end()
-}
-
 // removeReplicasAndRegions checks that both options have survived the rollback, and returns to the first backends.
 func removeReplicasAndRegions(d *deployment) {
-	d.waitForReplicas(d.pops[1])
+	d.waitForReplicas(d.pops[1:3]...)
 	d.beginChange(nil, "no replicas and regions")
 	for _, app := range spreadApps {
 		d.run("backend", "set", app, "--addr", d.network.HostAddr()+":"+d.portOf(app), "--spread=false")
@@ -150,10 +121,10 @@ func (d *deployment) waitForReplicas(regions ...*pop) {
 	}
 }
 
-// startPrivateNetwork starts privateApps on the machine of a POP. A connection to them fails the test unless mayDialPrivate allows it.
+// startPrivateNetwork starts privateApps on the machine of a POP. Only us and eu have backends there, so a connection of another POP fails the test.
 func (d *deployment) startPrivateNetwork(p *pop) {
 	check := func(c net.Conn) {
-		if !p.mayDialPrivate() {
+		if p.name != "us" && p.name != "eu" {
 			d.fail("WRONG NETWORK: %s: %s has connected to %s", d.timeline.current().title, p.name, c.LocalAddr())
 		}
 	}
@@ -167,11 +138,6 @@ func (d *deployment) startPrivateNetwork(p *pop) {
 			serviceNamed(app.name).serve(d.t, watchedPort{ln, check}, d.fileCert.Certificate)
 		}
 	}
-}
-
-// mayDialPrivate reports whether a backend lets the POP connect to privateAddrs. See prepareRegionsForRollback.
-func (p *pop) mayDialPrivate() bool {
-	return p.name == "eu" || p.name == "us" && !p.predatesRegions.Load()
 }
 
 // watchedPort is a listener that calls onAccept for each connection.

@@ -10,9 +10,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
-// lastReleaseWithoutRoutes knows options, so it closes a site that has routes.
-const lastReleaseWithoutRoutes = "a55a30d8"
-
 // setRoutes sends the clients of the web site through a route to another app, and refuses one path. From
 // then on, intruders ask each POP for that path, and for the target at its default listener.
 func setRoutes(d *deployment) {
@@ -85,29 +82,5 @@ func changeRoutesOften(d *deployment) {
 		header := fmt.Sprint("X-Release: ", i)
 		d.pops[i/34].MustRun(d.t, "route", "set", "website", "/", "--response-header", header, "--request-header", header)
 	}
-	d.end()
-}
-
-// rollBackBeforeRoutes takes one POP back to a release without routes, and forward again.
-func rollBackBeforeRoutes(d *deployment) {
-	p := d.pops[1]
-	released := harness.BuildCommit(d.t, lastReleaseWithoutRoutes)
-	d.begin("rollback before routes", p)
-	for _, program := range []string{released, harness.Binary} {
-		d.pace.hurry(d.focus)
-		d.install(p, program)
-		p.Upgrade(d.t)
-		d.watch() // meanwhile the old process stops taking tunnels
-		d.reconnectClients()
-		if err := p.AdoptNewProcess(d.t); err != nil {
-			d.t.Fatal(err)
-		}
-		if program == harness.Binary {
-			break
-		}
-		d.watch()
-		d.waitForWarning("routes")
-	}
-	d.waitUntilServed(p)
 	d.end()
 }

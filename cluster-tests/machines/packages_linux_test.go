@@ -202,7 +202,7 @@ func TestPackages(t *testing.T) {
 		if out, err := us.try("edgeproxy join --region us " + token + " 2>&1"); err == nil || !strings.Contains(out, "pop forget us1") {
 			t.Errorf("a POP without its key is let in, or does not say what helps: %s, %v", out, err)
 		}
-		eu.waitFor("edgeproxy members forget us1")
+		eu.waitFor("edgeproxy pop forget us1")
 		us.waitFor("edgeproxy join --region us " + token)
 		us.run("edgeproxy healthcheck")
 	})

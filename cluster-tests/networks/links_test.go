@@ -88,19 +88,19 @@ func TestOverlayWithoutEndpoint(t *testing.T) {
 	harness.Eventually(t, harness.WaitTimeout, func() error { return front.CheckBackend("", app.ID()) })
 }
 
-// TestReleasedLinks: a POP of the last release and one of this version each send clients to an app
+// TestLinksWithTheLastRelease: a POP of the last release and one of this version each send clients to an app
 // behind the other, with early data and with transfers that are larger than a window.
-func TestReleasedLinks(t *testing.T) {
+func TestLinksWithTheLastRelease(t *testing.T) {
 	needs.Declare(t, needs.Time)
 	m := harness.PlanMesh(t, 2, harness.NoHealthChecks, harness.LongConnectTimeout)
 	old, current := m.POPs[0], m.POPs[1]
-	old.Program = harness.BuildCommit(t, "716e1d9")
+	old.Program = harness.BuildLastRelease(t)
 	m.Start(t)
 	echo := harness.StartHandler(t, func(c *net.TCPConn) {
 		_, _ = io.Copy(c, c)
 		c.Close()
 	})
-	current.MustRun(t, "service", "add", "web", "--early-data", "--force")
+	current.MustRun(t, "service", "add", "web", "--early-data")
 	for _, way := range [][2]*harness.POP{{old, current}, {current, old}} {
 		front, back := way[0], way[1]
 		current.MustRun(t, "backend", "add", back.Node, "--app", "web", "--region", "us", "--addr", echo.String(), "--pop", back.Node)

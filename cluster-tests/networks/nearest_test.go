@@ -87,34 +87,6 @@ func TestTenPOPsAndThirtyCountries(t *testing.T) {
 	t.Logf("%d countries: at most %.0f km farther than the best POP", len(largestCities), worst)
 }
 
-// TestReleasedPOPInNestedRegions: a POP of the last release serves its own region first, as it always did, and shares the
-// backends with a POP that nests regions.
-func TestReleasedPOPInNestedRegions(t *testing.T) {
-	needs.Declare(t, needs.Time)
-	m := harness.PlanMesh(t, 2, "EDGEPROXY_PROXY_PROTOCOL=on", "EDGEPROXY_TRUSTED_PROXIES=127.0.0.0/8", harness.LongConnectTimeout)
-	today, old := m.POPs[0], m.POPs[1]
-	today.SetEnv("EDGEPROXY_REGION", "us-sjc")
-	old.SetEnv("EDGEPROXY_REGION", "us-iad")
-	old.Program = harness.BuildCommit(t, "716e1d9")
-	m.Start(t)
-	west, east := harness.StartBackend(t, "west", "us-sjc"), harness.StartBackend(t, "east", "us-iad")
-	today.MustRun(t, "backend", "add", "west", "--app", "myapp", "--addr", west.Addr.String())
-	today.MustRun(t, "backend", "add", "east", "--app", "myapp", "--addr", east.Addr.String(), "--pop", old.Node)
-	serves := func(p *harness.POP, want string) {
-		t.Helper()
-		harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckBackend("73.5.1.8", want) })
-		for range 20 {
-			if got := p.BackendFor(t, "73.5.1.8"); got != want {
-				t.Fatalf("%s sends a client to %s, want %s", p.Node, got, want)
-			}
-		}
-	}
-	serves(today, "west")
-	serves(old, "east")
-	today.MustRun(t, "backend", "drain", "west")
-	serves(today, "east")
-}
-
 func TestAgentTakesTheRegionOfItsPOP(t *testing.T) {
 	needs.Declare(t, needs.Time)
 	p := harness.StartPOP(t, nil, "EDGEPROXY_REGION=us-sjc", "EDGEPROXY_ALLOW_BACKENDS=127.0.0.0/8")

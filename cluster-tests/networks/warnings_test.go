@@ -32,7 +32,7 @@ func TestBackendsOfLostPOP(t *testing.T) {
 	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, "my db", "up")
 	harness.WaitForWarning(t, a, false, "not in the mesh")
 	const command = "edgeproxy backend remove 'my db'"
-	if code, _, errs := b.Run(t, "leave"); code != 0 || !strings.Contains(errs, command) {
+	if code, _, errs := b.Run(t, "pop", "leave"); code != 0 || !strings.Contains(errs, command) {
 		t.Errorf("leave: exit code %d: %s", code, errs)
 	}
 	b.Wait(t, harness.WaitTimeout)

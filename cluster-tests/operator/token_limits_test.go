@@ -114,22 +114,3 @@ func TestTokenEnds(t *testing.T) {
 			checkAnswer(t, a, long, request, "", 401, "audit was revoked"))
 	})
 }
-
-// TestReleasedPOPRefusesEndingToken: a POP of a version that knows no end of tokens never accepts one that ends.
-func TestReleasedPOPRefusesEndingToken(t *testing.T) {
-	needs.Declare(t, needs.Time)
-	const settings = "correct-horse-battery-staple"
-	m := harness.PlanMesh(t, 2, "EDGEPROXY_API_TOKEN="+settings)
-	current, released := m.POPs[0], m.POPs[1]
-	current.Token, released.Token, released.Program = settings, settings, harness.BuildCommit(t, "716e1d9")
-	m.Start(t)
-	if code, _, errs := current.Run(t, "token", "add", "audit", "--for", "1d"); code != 1 || !strings.Contains(errs, released.Node) {
-		t.Errorf("without --force: %d %s", code, errs)
-	}
-	const request = "GET /api/v1/status"
-	ending, lasting := addToken(t, current, "audit", "--for", "1d", "--force"), addToken(t, current, "grafana")
-	harness.Eventually(t, harness.WaitTimeout, func() error { return checkAnswer(t, released, lasting, request, "", 200, "") })
-	if err := errors.Join(checkAnswer(t, released, ending, request, "", 401, ""), checkAnswer(t, current, ending, request, "", 200, "")); err != nil {
-		t.Error(err)
-	}
-}

@@ -165,7 +165,7 @@ func TestUpgradeFails(t *testing.T) {
 	end := startConnecting(p, 2)
 	refused := func(words ...string) {
 		t.Helper()
-		code, out, stderr := (&harness.POP{Dir: p.Dir, Env: p.Env}).Run(t, "upgrade", "--api", p.APIAddr())
+		code, out, stderr := (&harness.POP{Dir: p.Dir, Env: p.Env}).Run(t, "pop", "upgrade", "--api", p.APIAddr())
 		if code == 0 {
 			t.Errorf("upgrade ended with 0: %s", out)
 		}
@@ -223,21 +223,6 @@ func TestUpgradeFails(t *testing.T) {
 	one.CheckAlive(t)
 	if err := end(); err != nil {
 		t.Error(err)
-	}
-}
-
-// TestFailedUpgradeFromVersion05: the old process must not take the cause of the failure for a successful start.
-func TestFailedUpgradeFromVersion05(t *testing.T) {
-	needs.Declare(t, needs.Time)
-	p := harness.NewPOP(t)
-	install := useOwnBinary(t, p)
-	p.Program = harness.BuildCommit(t, "870dd705") // install replaces this file
-	p.Start(t)
-	install("exec " + harness.Binary + ` "$@" --region ""`)
-	_, _, stderr := (&harness.POP{Dir: p.Dir, Env: p.Env}).Run(t, "upgrade", "--api", p.APIAddr())
-	harness.ExpectWords(t, stderr, "did not start")
-	if st := p.Status(t); st.PID != p.PID || !st.Ready {
-		t.Errorf("process %d serves, ready %v; want %d", st.PID, st.Ready, p.PID)
 	}
 }
 

@@ -11,20 +11,20 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
-// TestUnusableHomeMeansTheDirectWay: the only POP of eu runs 1.0, is drained, and is killed. In each state, the sender
-// connects to the backend itself. The guest that the kill hits fails, although a second backend has room.
+// TestUnusableHomeMeansTheDirectWay: the only POP of eu takes guests before and after its upgrade from the last release.
+// When it is drained or killed, the sender connects to the backend itself.
+// The guest that the kill hits fails, although a second backend has room.
 func TestUnusableHomeMeansTheDirectWay(t *testing.T) {
 	needs.Declare(t, needs.Root)
 	m := planMesh(t, 1)
 	home := m.homes[0]
-	installProgram(t, home, harness.BuildCommit(t, "12395739"))
+	installProgram(t, home, harness.BuildLastRelease(t))
 	m.Start(t)
-	a := m.addApp(t, "--retry --force")
+	a := m.addApp(t, "--retry")
 	for range 2 {
 		a.addWorker("--hard 2")
 	}
-	a.expectDirectWay("beside 1.0")
-	a.send(home).expectOK()
+	a.awaitGuests()
 
 	installProgram(t, home, harness.Binary)
 	home.Upgrade(t)

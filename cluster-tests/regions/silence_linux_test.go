@@ -143,10 +143,10 @@ func TestGuestLeavesASilentHome(t *testing.T) {
 	a.expectRescue(held, only)
 }
 
-// TestReadLeavesASilentOlderPOP: a POP of 1.0 answers the pings on its link, so its silence shows too.
+// TestReadLeavesASilentOlderPOP: a POP of the last release answers the pings on its link, so its silence shows too.
 func TestReadLeavesASilentOlderPOP(t *testing.T) {
 	needs.Declare(t, needs.Root)
-	m := startProbingMesh(t, harness.BuildCommit(t, "12395739"))
+	m := startProbingMesh(t, harness.BuildLastRelease(t))
 	a := m.addApp(t, "--regional-queues=false --connect-timeout 2s")
 	a.addWorker("--pop eu-1")
 	harness.Eventually(t, harness.WaitTimeout, func() error { return errorUnless(a.askFar("GET /").isOK(), "no link yet") })

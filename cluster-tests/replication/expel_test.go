@@ -255,18 +255,16 @@ func TestExpelWithAbsentPOP(t *testing.T) {
 	checkShutOut(t, done, thief, first, off)
 }
 
-// TestExpelRefusesOlderVersion: a released POP would pass the new key on, so nothing changes. It can be expelled itself.
-func TestExpelRefusesOlderVersion(t *testing.T) {
+// TestExpelBesideTheLastRelease: a POP of each version expels one, and the other version switches to the new key with it.
+func TestExpelBesideTheLastRelease(t *testing.T) {
 	needs.Declare(t, needs.Time)
-	m := harness.PlanMesh(t, 3)
-	first, second, older := m.POPs[0], m.POPs[1], m.POPs[2]
-	older.Program = harness.BuildCommit(t, "716e1d9")
+	m := harness.PlanMesh(t, 4)
+	today, older, first, second := m.POPs[0], m.POPs[1], m.POPs[2], m.POPs[3]
+	older.Program = harness.BuildLastRelease(t)
+	first.Program = older.Program
 	m.Start(t)
-	if code, _, errs := first.Run(t, "pop", "expel", second.Node, "--yes"); code == 0 || !harness.ContainsAll(errs, []string{"before 0.3", older.Node}) {
-		t.Errorf("exit %d: %s", code, errs)
-	}
-	harness.WaitForMesh(t, m.POPs...)
-	checkShutOut(t, mustExpel(t, first, older.Node), older, first, second)
+	checkShutOut(t, mustExpel(t, today, first.Node), first, today, older, second)
+	checkShutOut(t, mustExpel(t, older, second.Node), second, today, older)
 }
 
 // TestExpelChecksKeys: only the confirmed keys get the secret, and they replace those in pop_keys. A mistaken

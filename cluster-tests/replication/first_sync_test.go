@@ -71,9 +71,7 @@ func askWithoutPassword(t *testing.T, p *harness.POP) (waitUntilGuarded func()) 
 // Its cases mostly wait, so they share one turn.
 func TestFirstSyncTimers(t *testing.T) {
 	needs.Declare(t, needs.Machine)
-	released := harness.BuildCommit(t, "c6e47cdd")
-	t.Run("peer of today", func(t *testing.T) { restartWithOldRows(t, "") })
-	t.Run("released peer", func(t *testing.T) { restartWithOldRows(t, released) })
+	t.Run("old rows", restartWithOldRows)
 	t.Run("peer that was alone", restartBesidePeerThatWasAlone)
 	t.Run("own seed", startWithOwnSeed)
 	t.Run("no seed answers", startWithRowsAndNoSeed)
@@ -81,11 +79,10 @@ func TestFirstSyncTimers(t *testing.T) {
 }
 
 // restartWithOldRows starts two POPs that have missed a password. They reach each other before the POP that has it.
-func restartWithOldRows(t *testing.T, programOfPeer string) {
+func restartWithOldRows(t *testing.T) {
 	needs.Declare(t)
 	pops := planSite(t, 3)
 	current, stale := pops[0], pops[1:]
-	current.Program = programOfPeer
 	current.Start(t)
 	addOpenSite(t, current)
 	harness.StartAll(t, stale...)

@@ -136,18 +136,18 @@ func TestReadinessWithoutRows(t *testing.T) {
 	harness.WaitForMesh(t, m.POPs...)
 }
 
-// TestMembers: the commands members and status print JSON with the fields that
+// TestMembers: "pop members" and "status" print JSON with the fields that
 // scripts read. A member is shown as failed when it was killed, and as left
-// after "leave".
+// after "pop leave".
 func TestMembers(t *testing.T) {
 	needs.Declare(t, needs.Time)
 	m := harness.NewMesh(t, 3)
 	m.AddRows(t, m.POPs[0], "a", "b")
 	a, c := m.POPs[0], m.POPs[2]
-	code, out, errs := a.Run(t, "members", "--json")
+	code, out, errs := a.Run(t, "pop", "members", "--json")
 	var list []map[string]any
 	if err := json.Unmarshal([]byte(out), &list); code != 0 || err != nil || len(list) != 3 {
-		t.Fatalf("members --json: %d %q %q %v", code, out, errs, err)
+		t.Fatalf("pop members --json: %d %q %q %v", code, out, errs, err)
 	}
 	byName := map[string]map[string]any{}
 	for _, x := range list {
@@ -194,10 +194,10 @@ func TestMembers(t *testing.T) {
 	waitForMember(t, c.Node, "failed", m.POPs[:2]...)
 	c.Start(t)
 	harness.WaitForMesh(t, m.POPs...)
-	if code, _, errs := a.Run(t, "members", "forget", c.Node); code == 0 || !strings.Contains(errs, c.Node) {
+	if code, _, errs := a.Run(t, "pop", "forget", c.Node); code == 0 || !strings.Contains(errs, c.Node) {
 		t.Errorf("forget one that lives: %d %q", code, errs)
 	}
-	if code, out, errs := c.Run(t, "leave"); code != 0 || !strings.Contains(out, "leaving") {
+	if code, out, errs := c.Run(t, "pop", "leave"); code != 0 || !strings.Contains(out, "leaving") {
 		t.Errorf("leave: %d %q %q", code, out, errs)
 	}
 	if code := c.Wait(t, harness.WaitTimeout); code != 0 {

@@ -8,24 +8,15 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
-// TestReleasedPOP: a POP of each release and one of today form a mesh. Each has
+// TestMeshWithTheLastRelease: a POP of the last release and one of today form a mesh. Each has
 // the other's rows, checks and connection counts, and either can change the cluster
 // key. Another old POP joins through the new one. The new one can go back to the
 // released program, and the old one is upgraded while its connections stay open.
-func TestReleasedPOP(t *testing.T) {
+func TestMeshWithTheLastRelease(t *testing.T) {
 	needs.Declare(t, needs.Time)
-	for _, commit := range harness.Releases {
-		t.Run(commit, func(t *testing.T) {
-			needs.Declare(t)
-			testReleasedPOP(t, commit)
-		})
-	}
-}
-
-func testReleasedPOP(t *testing.T, commit string) {
 	m := harness.PlanMesh(t, 2, "EDGEPROXY_HEALTH_CHECK=tcp interval=1s", "EDGEPROXY_REGION=sa", harness.LongConnectTimeout) // one region, so that both check
 	old, today := m.POPs[0], m.POPs[1]
-	old.Program = harness.BuildCommit(t, commit)
+	old.Program = harness.BuildLastRelease(t)
 	m.Start(t)
 
 	old.SQL(t, harness.InsertSQL(harness.StartBackend(t, "kept", "sa").Row()))

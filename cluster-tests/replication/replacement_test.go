@@ -38,10 +38,10 @@ func TestSuccessorMissesThePOPWithTheDisk(t *testing.T) {
 	harness.ExpectExit(t, next, "client deny 192.0.2.7 --wait 1s", 1, base.Node+": it does not answer")
 }
 
-// TestSuccessorOfAnotherVersionHasTheRows: an update from 0.7, and the way back.
+// TestSuccessorOfAnotherVersionHasTheRows: an update from the last release, and the way back.
 func TestSuccessorOfAnotherVersionHasTheRows(t *testing.T) {
 	needs.Declare(t, needs.Time)
-	m, released := harness.PlanMesh(t, 1, ephemeral), harness.BuildCommit(t, "63c26f2f")
+	m, released := harness.PlanMesh(t, 1, ephemeral), harness.BuildLastRelease(t)
 	p := m.POPs[0]
 	p.Program = released
 	p.Start(t)

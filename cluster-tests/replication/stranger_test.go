@@ -102,11 +102,11 @@ func TestTakenOver(t *testing.T) {
 	// The log says to run "pop forget". The mesh may refuse that while the
 	// new POP runs, because the name is alive; then the new POP is stopped
 	// first.
-	code, _, errs := m.POPs[0].Run(t, "members", "forget", "eu-west")
+	code, _, errs := m.POPs[0].Run(t, "pop", "forget", "eu-west")
 	if code != 0 {
 		t.Logf("while the other one runs: members forget: %d %s", code, errs)
 		other.Kill(t)
-		harness.Eventually(t, harness.WaitTimeout, func() error { return m.POPs[0].RunCommand("members", "forget", "eu-west") })
+		harness.Eventually(t, harness.WaitTimeout, func() error { return m.POPs[0].RunCommand("pop", "forget", "eu-west") })
 		other.Launch(t)
 	}
 	m.POPs = append(m.POPs, other)

@@ -26,7 +26,7 @@ func TestAwayForTooLong(t *testing.T) {
 	harness.StopAll(t, b)
 	b.Start(t) // b knows c only from before its restart
 	harness.WaitForEqualRows(t, harness.ConvergeTimeout, a, b)
-	a.MustRun(t, "members", "forget", c.Node) // b learns of this
+	a.MustRun(t, "pop", "forget", c.Node) // b learns of this
 	atOnce(t,
 		func() error { return a.Write("DELETE FROM backends WHERE id LIKE 'gone-%'") },
 		func() error { return b.Write("DELETE FROM backends WHERE id LIKE 'gone-%'") })
@@ -50,53 +50,6 @@ func TestAwayForTooLong(t *testing.T) {
 	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
 	harness.WaitForResult(t, "SELECT id, weight FROM backends ORDER BY id", "own|1\nstays|7", m.POPs...)
 	harness.CheckReplication(t, "after", m.POPs...)
-}
-
-// TestRemovalBesideAnOlderPOP: a POP of 1.0 purges the tombstone, and another has the row in its first file. The newer POP
-// never has that row, and its repair removes it everywhere. A service that guards a new backend of that file stays.
-// After a rollback, 1.0 opens the file with the kept tombstone.
-func TestRemovalBesideAnOlderPOP(t *testing.T) {
-	needs.Declare(t, needs.Time)
-	const backends, purgeTimeout = "SELECT group_concat(id) FROM backends WHERE app != 'admin'", 4 * time.Minute
-	m := harness.PlanMesh(t, 2, harness.NoHealthChecks)
-	old, today := m.POPs[0], m.POPs[1]
-	old.Program, m.NoBarrier = harness.BuildCommit(t, "12395739"), true
-	m.Start(t)
-	m.AddRows(t, today, "gone", "stays")
-	today.SQL(t, "INSERT INTO options VALUES ('backends/gone/spread', 'off')")
-	harness.WaitForResult(t, "SELECT count(*) FROM options", "1", old)
-	today.MustRun(t, "service", "add", "admin", "--hard", "5")
-	today.MustRun(t, "service", "remove", "admin")
-	today.MustRun(t, "backend", "remove", "gone")
-	harness.WaitForResult(t, backends, "stays", m.POPs...)
-	harness.Eventually(t, purgeTimeout, func() error { return errors.Join(old.CheckNoTombstones(), today.CheckNoTombstones()) })
-	if kept := today.Metric(t, "edgeproxy_records_kept"); kept != 3 {
-		t.Errorf("%v tombstones are kept, want those of the service, the backend and its option", kept)
-	}
-
-	third := m.Add(t)
-	third.Program = old.Program
-	third.Seed(t, harness.BackendRow("gone", "sa", harness.RefusingAddr(t)))
-	third.MustRun(t, "service", "add", "admin", "--private", "--db", third.DB)
-	third.MustRun(t, "backend", "add", "admin-3", "--app", "admin", "--region", "eu", "--addr", harness.RefusingAddr(t).String(), "--db", third.DB)
-	third.SetEnv("EDGEPROXY_JOIN", today.Setting("EDGEPROXY_GOSSIP_ADDR"))
-	old.Stop(t) // so that the new POP pulls from the one that has the tombstones
-	third.Start(t)
-	harness.WaitForResult(t, "SELECT app FROM services UNION ALL SELECT id FROM options", "admin\nservices/admin/restrict_private", today, third)
-	old.Start(t)
-	harness.Eventually(t, purgeTimeout, func() error {
-		if err := today.CheckQuery(t, backends, "stays"); err != nil {
-			t.Fatal(err)
-		}
-		return errors.Join(old.CheckQuery(t, backends, "stays"), third.CheckQuery(t, backends, "stays"))
-	})
-
-	today.Stop(t)
-	today.Program = old.Program
-	today.Start(t)
-	today.SQL(t, harness.InsertSQL(harness.BackendRow("gone", "us", harness.RefusingAddr(t))))
-	harness.WaitForResult(t, "SELECT id, region FROM backends WHERE id = 'gone'", "gone|us", m.POPs...)
-	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
 }
 
 // TestFirstFileAfterRemovals: a script gives each machine a private app with a backend of its own, and a shared backend.

@@ -1,9 +1,7 @@
 package services
 
 import (
-	"errors"
 	"fmt"
-	"strings"
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
@@ -92,38 +90,4 @@ func TestCommandsSayWhereClientsConnect(t *testing.T) {
 	harness.ExpectOutput(t, p, "status", "All is well")
 	harness.ExpectOutput(t, p, "service add Shop --json", `\"Shop\" and \"shop\" differ only by case`, `"reach": "app Shop is open`)
 	harness.ExpectOutput(t, p, "service remove cache", "app cache is now open at the default listener", "mixes the apps cache, shop")
-}
-
-// TestReleasedPOPAndOptions: an option that a POP does not know needs --force. That POP keeps the row, and obeys
-// it after its upgrade.
-func TestReleasedPOPAndOptions(t *testing.T) {
-	needs.Declare(t, needs.Time)
-	m := harness.PlanMesh(t, 2, harness.NoHealthChecks)
-	old, today := m.POPs[0], m.POPs[1]
-	old.Program = harness.BuildCommit(t, "716e1d9")
-	m.Start(t)
-	today.SQL(t, harness.InsertSQL(harness.StartBackend(t, "db-1", "sa").Row().WithApp("db")))
-	waitUntilServed(t, true, m.POPs...)
-	if code, _, stderr := today.Run(t, "service", "add", "db", "--private"); code == 0 || !strings.Contains(stderr, "not supported by POP "+old.Node) {
-		t.Errorf("without --force: exit code %d, %s", code, stderr)
-	}
-	harness.ExpectOutput(t, today, "service add db --private --force", "db added")
-	waitUntilServed(t, false, today)
-	harness.CheckReplication(t, "mixed", m.POPs...)
-
-	released := old.Program
-	old.Stop(t)
-	old.Program = today.Program
-	old.Start(t)
-	waitUntilServed(t, false, old)
-	harness.Eventually(t, harness.ConvergeTimeout, func() error {
-		return errors.Join(today.RunCommand("service", "set", "db", "--private"), harness.CheckEqual(m.POPs...))
-	})
-
-	today.Stop(t) // a rollback, with the table options in the file
-	today.Program = released
-	today.Start(t)
-	harness.CheckReplication(t, "rolled back", m.POPs...)
-	harness.ExpectOutput(t, old, "service set db --private=false", "db set")
-	waitUntilServed(t, true, m.POPs...)
 }

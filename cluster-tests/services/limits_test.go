@@ -76,7 +76,7 @@ func TestServiceTimeouts(t *testing.T) {
 		expectWithin(t, 15*time.Second, began, "the wait for both timeouts")
 		p.WaitForEnded(t, "idle_timeout", 1)
 		// Without a timeout of its own the service has the POP's: an hour.
-		p.MustRun(t, "service", "set", "svc", "--idle-timeout-secs", "0")
+		p.MustRun(t, "service", "set", "svc", "--idle-timeout", "0")
 		v = harness.ClientsOf(addr).ConnectToBackend(t, "")
 		<-time.After(7500 * time.Millisecond)
 		v.CheckAlive(t)

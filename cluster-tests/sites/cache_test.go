@@ -118,51 +118,42 @@ func TestCacheFromTheCommandLine(t *testing.T) {
 	harness.WaitForResult(t, "SELECT count(*), max(tags) FROM purges", "1|", p)
 }
 
-// TestReleasedPOPPassesPurgesOn: a POP of each release is the only one that has a purge when the POP with the cache
-// comes back. That POP can also return to the release with its file.
-func TestReleasedPOPPassesPurgesOn(t *testing.T) {
+// TestLastReleasePassesPurgesOn: a POP of the last release is the only one that has a purge when the POP with the cache
+// comes back. The POP that has purged can be rolled back with its file.
+func TestLastReleasePassesPurgesOn(t *testing.T) {
 	needs.Declare(t, needs.Time)
-	for i, commit := range harness.Releases {
-		t.Run(commit, func(t *testing.T) {
-			needs.Declare(t)
-			m := planCuttableSite(t, 3)
-			old, purger, edge := m.POPs[0], m.POPs[1], m.POPs[2]
-			old.Program = harness.BuildCommit(t, commit)
-			m.Start(t)
-			code, _, errs := purger.Run(t, "token", "add", "cms", "--role", "purge")
-			if lacksRole := i < 3; (code != 0) != lacksRole || strings.Contains(errs, old.Node) != lacksRole {
-				t.Errorf("token add exits with %d and says %q, want it to refuse and name only a POP before 0.4", code, errs)
-			}
-			purger.MustRun(t, "service", "add", "web", "--http", "--mode", "tcp", "--cache", "--force")
-			purger.MustRun(t, "backend", "add", "web-1", "--app", "web", "--region", "eu", "--pop", edge.Node, "--addr", startVersionedApp(t, &m.version))
-			waitForPage(t, edge, "/page", "version=0 ", "pop="+edge.Node)
-			harness.ExpectWords(t, purger.MustRun(t, "cache", "purge", "web", "--tag", "other", "--wait", "30s"), "purged at 3 of 3 POPs")
+	m := planCuttableSite(t, 3)
+	old, purger, edge := m.POPs[0], m.POPs[1], m.POPs[2]
+	old.Program = harness.BuildLastRelease(t)
+	m.Start(t)
+	purger.MustRun(t, "service", "add", "web", "--http", "--mode", "tcp", "--cache")
+	purger.MustRun(t, "backend", "add", "web-1", "--app", "web", "--region", "eu", "--pop", edge.Node, "--addr", startVersionedApp(t, &m.version))
+	waitForPage(t, edge, "/page", "version=0 ", "pop="+edge.Node)
+	harness.ExpectWords(t, purger.MustRun(t, "cache", "purge", "web", "--tag", "other", "--wait", "30s"), "purged at 3 of 3 POPs")
 
-			waitForPage(t, edge, "/page", "version=0 ")
-			m.cutOffFar(true)
-			m.version.Store(1)
-			purger.MustRun(t, "cache", "purge", "web", "--prefix", "/page")
-			harness.WaitForResult(t, "SELECT count(*) FROM crdt_inbox", "0", purger) // until then its digest lacks the purge
-			harness.Eventually(t, harness.WaitTimeout, func() error {
-				if a, b := old.Status(t).Records.Digest, purger.Status(t).Records.Digest; a != b {
-					return fmt.Errorf("the old POP has the digest %s, the new one %s", a, b)
-				}
-				return nil
-			})
-			purger.Kill(t)
-			waitForPage(t, edge, "/page", "version=0 ")
-			m.cutOffFar(false)
-			waitForPage(t, edge, "/page", "version=1 ")
+	waitForPage(t, edge, "/page", "version=0 ")
+	m.cutOffFar(true)
+	m.version.Store(1)
+	purger.MustRun(t, "cache", "purge", "web", "--prefix", "/page")
+	harness.WaitForResult(t, "SELECT count(*) FROM crdt_inbox", "0", purger) // until then its digest lacks the purge
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if a, b := old.Status(t).Records.Digest, purger.Status(t).Records.Digest; a != b {
+			return fmt.Errorf("the old POP has the digest %s, the new one %s", a, b)
+		}
+		return nil
+	})
+	purger.Kill(t)
+	waitForPage(t, edge, "/page", "version=0 ")
+	m.cutOffFar(false)
+	waitForPage(t, edge, "/page", "version=1 ")
 
-			purger.Program = old.Program
-			purger.Start(t)
-			harness.WaitForMesh(t, m.POPs...)
-			harness.CheckReplication(t, "back", m.POPs...)
-			edge.MustRun(t, "cache", "purge", "web")
-			purger.Stop(t)
-			purger.Program = harness.Binary
-			purger.Start(t)
-			harness.WaitForResult(t, "SELECT count(*), max(prefixes) FROM purges", "1|", purger, edge)
-		})
-	}
+	purger.Program = old.Program
+	purger.Start(t)
+	harness.WaitForMesh(t, m.POPs...)
+	harness.CheckReplication(t, "back", m.POPs...)
+	edge.MustRun(t, "cache", "purge", "web")
+	purger.Stop(t)
+	purger.Program = harness.Binary
+	purger.Start(t)
+	harness.WaitForResult(t, "SELECT count(*), max(prefixes) FROM purges", "1|", purger, edge)
 }

@@ -31,10 +31,9 @@ func planCuttableSite(t *testing.T, n int) *cuttableSite {
 	return s
 }
 
-// startCuttableSite starts n POPs. The app runs at the last one, which runs farProgram.
-func startCuttableSite(t *testing.T, n int, farProgram string) *cuttableSite {
+// startCuttableSite starts n POPs. The app runs at the last one.
+func startCuttableSite(t *testing.T, n int) *cuttableSite {
 	s := planCuttableSite(t, n)
-	s.far.Program = farProgram
 	s.Start(t)
 	s.near.MustRun(t, "backend", "add", "web-1", "--app", "web", "--region", "eu", "--pop", s.far.Node, "--addr", startVersionedApp(t, &s.version))
 	s.near.MustRun(t, "service", "add", "web", "--http", "--mode", "tcp", "--cache", "--wait", "30s")
@@ -58,7 +57,7 @@ func (s *cuttableSite) stopFar(t *testing.T) {
 
 func TestConfirmedChangeHoldsAtOnce(t *testing.T) {
 	needs.Declare(t)
-	s := startCuttableSite(t, 2, harness.Binary)
+	s := startCuttableSite(t, 2)
 	for i := range 5 {
 		path := fmt.Sprint("/page-", i)
 		harness.NewVisitor(t, s.far.Listen, false).Expect(t, "http://localhost"+path, "", "200 OK")
@@ -76,7 +75,7 @@ func TestConfirmedChangeHoldsAtOnce(t *testing.T) {
 
 func TestClosingNamesThePOPThatIsCutOff(t *testing.T) {
 	needs.Declare(t, needs.Stopwatch, needs.Time)
-	s, file := startCuttableSite(t, 3, harness.Binary), filepath.Join(t.TempDir(), "mesh.yaml")
+	s, file := startCuttableSite(t, 3), filepath.Join(t.TempDir(), "mesh.yaml")
 	s.near.MustRun(t, "token", "add", "intern", "--role", "read")
 	harness.Overwrite(t, file, []byte(s.near.MustRun(t, "export")))
 	s.cutOffFar(true)
@@ -107,35 +106,6 @@ func TestClosingNamesThePOPThatIsCutOff(t *testing.T) {
 	waitForPage(t, s.far, "/page", "503")
 }
 
-func TestReleasedPOPConfirmsChanges(t *testing.T) {
-	needs.Declare(t, needs.Stopwatch, needs.Time)
-	s := startCuttableSite(t, 2, harness.BuildCommit(t, "c6e47cdd"))
-	closing := "route set web /page --allow 192.0.2.1"
-	if !needs.IsTimed(t) {
-		closing += " --wait 30s" // the default is 2 s
-	}
-	if errs := harness.ExpectExit(t, s.near, closing, 0); strings.Contains(errs, s.far.Node) {
-		t.Errorf("the old POP has the change, but the command says %q", errs)
-	}
-	waitForPage(t, s.far, "/page", "403")
-	harness.ExpectExit(t, s.near, "client deny 192.0.2.7 --api "+s.far.APIAddr(), 0, "before 0.5")
-	harness.ExpectExit(t, s.near, "client deny 192.0.2.8 --wait 5s --api "+s.far.APIAddr(), 1, "before 0.5")
-	for _, p := range s.POPs {
-		harness.ExpectExit(t, p, "cache purge web --wait 30s", 0)
-	}
-	harness.Eventually(t, harness.TimeLimit(t, 0), func() error { // a stop waits only half a second for the old POP's answer
-		s.near.Stop(t)
-		err := checkNotified(s.near, false)
-		s.near.Start(t)
-		harness.WaitForMesh(t, s.POPs...)
-		return err
-	})
-	s.far.SQL(t, refuseRecords)
-	harness.AwaitReason(t, s.near, "client deny 192.0.2.9", s.far.Node+": it is failing")
-	s.cutOffFar(true)
-	harness.AwaitReason(t, s.near, "service set web --maintenance", s.far.Node+": it does not answer")
-}
-
 // refuseRecords makes a database fail to store the record of a new row.
 const refuseRecords = "CREATE TRIGGER no_more BEFORE INSERT ON crdt_rows BEGIN SELECT RAISE(ABORT, 'no more'); END"
 
@@ -158,4 +128,11 @@ func TestTokenCanRevokeItself(t *testing.T) {
 	p := harness.NewMesh(t, 1).POPs[0]
 	token := strings.TrimSpace(p.MustRun(t, "token", "add", "anna", "--role", "admin"))
 	harness.ExpectExit(t, p, "token revoke anna --token "+token, 0, "cannot ask", "anna was revoked")
+}
+
+func TestWaitNamesAPOPThatCannotStore(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	s := startCuttableSite(t, 2)
+	s.far.SQL(t, refuseRecords)
+	harness.AwaitReason(t, s.near, "client deny 192.0.2.9", s.far.Node+": it is failing")
 }

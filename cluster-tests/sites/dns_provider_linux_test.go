@@ -15,7 +15,6 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/internal/dnsprovider"
@@ -69,7 +68,7 @@ func giveProvider(t *testing.T, p *harness.POP, provider, token string) (tokenFi
 	return tokenFile
 }
 
-// TestWildcardThroughBIND: two POPs have the TSIG key, and a third runs 0.8. One orders the certificate and stops.
+// TestWildcardThroughBIND: two POPs have the TSIG key, and a third lacks it. One orders the certificate and stops.
 // The other renews it, and has to prove the names again, because it has its own account.
 func TestWildcardThroughBIND(t *testing.T) {
 	needs.Declare(t, needs.Root, needs.Debian("iproute2", "bind9"))
@@ -78,14 +77,12 @@ func TestWildcardThroughBIND(t *testing.T) {
 	primary := startPrimary(t, network, secret)
 	checkRefusalsOfBIND(t, primary, secret)
 	ca.Start(t, network.HostAddr(), 80, 443, primary)
-	for i, name := range []string{"sa1", "eu1", "us1"} { // in the order of their turns, so that 0.8 does not fail first
-		ca.Configure(m.POPs[i])
-		m.POPs[i].SetEnv("EDGEPROXY_NODE_ID", name)
+	for _, p := range m.POPs {
+		ca.Configure(p)
 	}
 	for _, p := range m.POPs[:2] {
 		giveProvider(t, p, "rfc2136://"+network.Addr(0), "hmac-sha256:edge:"+secret)
 	}
-	m.POPs[2].Program = harness.BuildCommit(t, "5415f486")
 	m.Start(t)
 
 	harness.MustRunAt(t, m.POPs[0], addOrderedService+"example.com,*.example.com")
@@ -101,7 +98,7 @@ func TestWildcardThroughBIND(t *testing.T) {
 func waitForNewWildcard(t *testing.T, ca *harness.CertAuthority, pops []*harness.POP, old string) string {
 	t.Helper()
 	var serials []string
-	harness.Eventually(t, 5*time.Minute, func() error { // enough for a failed order of 0.8 before it
+	harness.Eventually(t, 2*harness.WaitTimeout, func() error {
 		serials = nil
 		for _, p := range pops {
 			for _, name := range []string{"example.com", "pr7.example.com"} {

@@ -116,29 +116,3 @@ func TestRewriteIntoADirectory(t *testing.T) {
 	awaitResponse(t, p, "GET /about", "second")
 	expectResponse(t, p, "GET /mesh.yaml", "status 410")
 }
-
-func TestOlderPOPGetsNoEndingRewriteOrPHP(t *testing.T) {
-	needs.Declare(t, needs.Time)
-	dir := t.TempDir()
-	m := harness.PlanMesh(t, 2, "EDGEPROXY_APP=web", "EDGEPROXY_BACKEND_WAIT_SECS=0", "EDGEPROXY_FILE_ROOTS="+dir)
-	current, old := m.POPs[0], m.POPs[1]
-	old.Program = harness.BuildCommit(t, "870dd705")
-	m.Start(t)
-	writeFiles(t, dir, map[string]string{"a.css": "a style", "mesh.yaml": `services: {web: {mode: tcp, http: true, routes: {"/*.log": {status: 404}}}}`})
-	harness.MustRunAt(t, current, "service add web --http --mode tcp")
-	harness.MustRunAt(t, current, "backend add web-1 --app web --files %s --pop %s --addr %s", dir, old.Node, harness.FreeAddress(t))
-	addPHP := "backend set web-1 --php " + harness.FreeAddress(t)
-	for _, command := range []string{"route set web /*.log --status 404", "route set web /a --to web --rewrite /b", addPHP, "apply " + dir + "/mesh.yaml"} {
-		_, _, stderr := current.Run(t, strings.Fields(command)...)
-		harness.ExpectWords(t, stderr, "not supported", old.Node)
-	}
-	harness.MustRunAt(t, current, "route set web /a --to web --rewrite /")
-	harness.MustRunAt(t, current, "route set web /b --if-missing /a.css")
-	awaitResponse(t, old, "GET /a/a.css", "a style")
-	awaitResponse(t, old, "GET /b", "a style")
-	harness.MustRunAt(t, current, "%s --force", addPHP)
-	harness.WaitForWarning(t, current, true, old.Node, "--php")
-	for _, p := range m.POPs {
-		awaitResponse(t, p, "GET /a.css", "status 503")
-	}
-}

@@ -78,29 +78,14 @@ func TestTLSBackendHasOneNameAndNeedsTrust(t *testing.T) {
 	}
 }
 
-// TestOlderPOPSendsNoPlainText: the server has no TLS, so it would respond to a request or a check in plain text.
-func TestOlderPOPSendsNoPlainText(t *testing.T) {
+// TestTLSBackendGetsNoPlainText: the server has no TLS, so it would respond to a request or a check in plain text.
+func TestTLSBackendGetsNoPlainText(t *testing.T) {
 	needs.Declare(t, needs.Time)
-	m := harness.PlanMesh(t, 2, "EDGEPROXY_APP=web", "EDGEPROXY_BACKEND_WAIT_SECS=0", "EDGEPROXY_HEALTH_CHECK=http interval=200ms")
-	current, old := m.POPs[0], m.POPs[1]
-	old.Program = harness.BuildCommit(t, "870dd705")
-	m.Start(t)
+	p := harness.NewMesh(t, 1, "EDGEPROXY_APP=web", "EDGEPROXY_BACKEND_WAIT_SECS=0", "EDGEPROXY_HEALTH_CHECK=http interval=200ms").POPs[0]
 	addr := harness.StartWebApp(t, "web-1", func(_ http.ResponseWriter, r *http.Request) { t.Errorf("plain text from %s", r.UserAgent()) })
-	harness.MustRunAt(t, current, "service add web --http --mode tcp --early-data")
-	for _, address := range []string{"https://" + addr, "unix:" + socketDir(t) + "/app"} {
-		code, _, stderr := current.Run(t, "backend", "add", "web-1", "--addr", address)
-		harness.ExpectWords(t, fmt.Sprint("exit ", code, stderr), "exit 1", old.Node, "--force")
-	}
-	harness.ExpectOutput(t, current, "backend add web-1 --app web --pop= --force --addr https://"+addr, "does not speak TLS")
-	harness.WaitForWarning(t, current, true, old.Node, "https://")
-	harness.WaitForResult(t, "SELECT id FROM backends", "web-1", old)
-	waitForStatus(t, current, "/", http.StatusServiceUnavailable)
-	current.Stop(t)
-	current.Program = old.Program
-	current.Start(t)
-	for _, p := range m.POPs {
-		waitForStatus(t, p, "/", http.StatusServiceUnavailable)
-	}
+	harness.MustRunAt(t, p, "service add web --http --mode tcp --early-data")
+	harness.ExpectOutput(t, p, "backend add web-1 --app web --pop= --addr https://"+addr, "does not speak TLS")
+	waitForStatus(t, p, "/", http.StatusServiceUnavailable)
 }
 
 func TestRegisteredBackendGetsNoTLS(t *testing.T) {

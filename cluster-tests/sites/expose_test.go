@@ -141,12 +141,3 @@ func TestExposeNamesWhatIsMissing(t *testing.T) {
 	p.MustRun(t, "backend", "set", "d-localhost-eu", "--spa=false", "--php", harness.RefusingAddr(t).String())
 	expectExpose(t, p, p.Dir+" --host d.localhost", 1, "runs PHP", "--php 127.")
 }
-
-func TestExposeAtPOPOfVersion05(t *testing.T) {
-	needs.Declare(t, needs.Time)
-	_, p, _ := planExposeMesh(t)
-	p.Program = harness.BuildCommit(t, "870dd705")
-	p.Start(t)
-	p.Program = harness.Binary
-	expectExpose(t, p, startEmptyApp(t)+" --listen "+harness.FreeAddress(t), 0, "is served by eu")
-}

@@ -11,25 +11,15 @@ import (
 	"golang.org/x/crypto/bcrypt"
 )
 
+// TestIndexPageIsGuardedAtEachPath asks a POP with a cache for the files of another POP.
 func TestIndexPageIsGuardedAtEachPath(t *testing.T) {
 	needs.Declare(t, needs.Time)
-	testGuardedIndex(t, harness.Binary)
-}
-
-func TestReleasedDirectoryIsGuardedAtEachPath(t *testing.T) {
-	needs.Declare(t, needs.Time)
-	testGuardedIndex(t, harness.BuildCommit(t, "c6e47cdd"))
-}
-
-// testGuardedIndex asks a POP with a cache for the files of another POP, which runs program.
-func testGuardedIndex(t *testing.T, program string) {
 	m, dir := harness.PlanMesh(t, 2), t.TempDir()
 	harness.Mkdir(t, dir+"/stats")
 	for _, name := range []string{"/index.html", "/stats/index.html", "/a.css"} {
 		harness.Overwrite(t, dir+name, []byte(name))
 	}
 	edge, owner := m.POPs[0], m.POPs[1]
-	owner.Program = program
 	owner.SetEnv("EDGEPROXY_FILE_ROOTS", dir)
 	edge.SetEnv("EDGEPROXY_PROXY_PROTOCOL", "off")
 	edge.SetEnv("EDGEPROXY_APP", "web")

@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"golang.org/x/crypto/bcrypt"
 )
 
@@ -113,26 +112,6 @@ func TestHealthCheckNeedsNoGuard(t *testing.T) {
 		s.run(t, "route set web / --request-header=-"+name)
 	}
 	s.expect(t, "GET /local/ping.php User-Agent:edgeproxy-health", "status 404")
-}
-
-func TestReleasedPOPServesOnlyGuardedHtaccessFiles(t *testing.T) {
-	needs.Declare(t, needs.Time, needs.Debian("php-fpm"))
-	s := startPHPSiteBehind(t, harness.BuildCommit(t, "63c26f2f"))
-	s.addStaffFolder(t)
-	s.expect(t, "GET /staff/pay.txt", "status 404")
-	s.run(t, "route set web /staff --allow 192.0.2.0/24")
-	awaitResponse(t, s.far, "GET /staff/pay.txt"+fromOffice, "salaries", "!Edgeproxy-")
-	s.expect(t, "GET /staff/"+fromOffice, "SCRIPT_NAME=/staff/index.php;")
-	s.expect(t, "GET /staff/users"+fromOffice, "SCRIPT_NAME=/index.php;")
-	s.run(t, "route remove web /staff --force")
-	awaitResponse(t, s.far, "GET /staff/pay.txt", "status 404")
-	s.expect(t, "GET /staff/?closed", "status 404")
-	s.expect(t, "GET /staff/users?closed", "status 404")
-	s.awaitRuns(t, "closed", 0)
-
-	s.run(t, "client allow 127.0.0.0/8 --app web")
-	s.run(t, "client deny all --app web")
-	awaitResponse(t, s.far, "GET /staff/pay.txt", "salaries")
 }
 
 func TestStatusNamesAnHtaccessThatIsNotObeyed(t *testing.T) {

@@ -76,41 +76,14 @@ func TestStatusSuggestsHTTP(t *testing.T) {
 	p.MustRun(t, "backend", "add", "web-1", "--app", "web", "--region", "eu", "--addr", harness.StartWebApp(t, "web-1", nil))
 	harness.ExpectWords(t, p.MustRun(t, "explain", "8.8.8.8"), "goes to web-1") // the only app
 	harness.NewVisitor(t, addr, true).Expect(t, "https://localhost/", "", "HTTP/1.1 200", " ://localhost")
-	harness.WaitForWarning(t, p, true, "edgeproxy service set web --http")
+	harness.WaitForAdvice(t, p, true, "edgeproxy service set web --http")
 
 	p.MustRun(t, "service", "set", "web", "--http", "--plain", "serve")
 	harness.NewVisitor(t, addr, true).Expect(t, "https://localhost/", "", "HTTP/2.0 200", "https://localhost", "for=203.0.113.7")
-	if got := fmt.Sprint(p.Status(t).Warnings); strings.Contains(got, "--http") || !strings.Contains(got, "plain HTTP is not served") {
-		t.Errorf("warnings: %s", got)
+	status := p.Status(t)
+	if got := fmt.Sprint(status.Warnings, status.Advice); strings.Contains(got, "--http") || !strings.Contains(got, "plain HTTP is not served") {
+		t.Errorf("warnings and advice: %s", got)
 	}
-}
-
-// A POP of the last release relays the service as bytes, with the certificate from files.
-func TestReleasedPOPAndHTTP(t *testing.T) {
-	needs.Declare(t, needs.Time)
-	m := harness.PlanMesh(t, 2, "EDGEPROXY_HTTP_ADDR=off")
-	old, today, addr, certs := m.POPs[0], m.POPs[1], harness.FreeAddress(t), t.TempDir()
-	harness.NewCA(t).Issue(t, "www.example.com").Install(t, certs+"/www")
-	old.Program = harness.BuildCommit(t, "716e1d9")
-	old.SetEnv("EDGEPROXY_CERT_DIR", certs)
-	today.SetEnv("EDGEPROXY_LISTEN_ADDR", "off")
-	m.Start(t)
-	expectRefusal(t, today, "service add web --http --host www.example.com", old.Node)
-	expectRefusal(t, today, "service add web --mode tls-terminate --cert self-signed", old.Node)
-	today.MustRun(t, "service", "add", "web", "--http", "--host", "www.example.com", "--listen", "", "--force")
-	old.MustRun(t, "backend", "add", "web-1", "--app", "web", "--region", "eu", "--addr", harness.StartWebApp(t, "web-1", nil))
-	harness.ExpectWords(t, fmt.Sprint(today.Status(t).Warnings), "POP "+old.Node+" does not support --http")
-	harness.CheckReplication(t, "mixed", m.POPs...)
-
-	today.Stop(t) // the two share this machine's addresses
-	old.MustRun(t, "service", "set", "web", "--listen", addr)
-	old.WaitFor(t, func() error {
-		return harness.NewVisitor(t, addr, true).Check("https://www.example.com/", "", "HTTP/1.1 200", "for=203.0.113.7")
-	})
-	old.Stop(t)
-	old.Program = today.Program
-	old.Start(t)
-	harness.NewVisitor(t, addr, true).Expect(t, "https://www.example.com/", "", "HTTP/2.0 200", "for=127.")
 }
 
 // The apps are behind a second POP, so each new connection with them goes through a link.
@@ -134,7 +107,7 @@ func TestHTTPThroughAnotherPOP(t *testing.T) {
 		sendUnusualResponse(w, r)
 	})
 	// With so short a keep-alive, the old process of an upgrade needs new connections too.
-	far.MustRun(t, "service", "add", "web", "--http", "--mode", "tcp", "--replay", "--keep-alive-ms", "1", "--affinity-ttl", "0")
+	far.MustRun(t, "service", "add", "web", "--http", "--mode", "tcp", "--replay", "--keep-alive", "1ms", "--affinity-ttl", "0")
 	far.MustRun(t, "backend", "add", "replica", "--app", "web", "--region", "eu", "--addr", replica, "--pop", far.Node)
 	far.MustRun(t, "backend", "add", "primary", "--app", "web", "--region", "eu", "--addr", primary, "--pop", far.Node)
 	idle := harness.NewVisitor(t, addr, false)

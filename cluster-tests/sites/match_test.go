@@ -70,25 +70,3 @@ func TestOperatorSeesWhatBecomesOfATester(t *testing.T) {
 	}
 	harness.ExpectOutput(t, p, "explain 198.51.100.7 --app web --header X-Canary:1", "is refused by a rule")
 }
-
-// A POP of 1.0 ignores the rules, and keeps the site open with its guards.
-func TestRulesBesideAReleasedPOP(t *testing.T) {
-	needs.Declare(t, needs.Time)
-	m := harness.PlanMesh(t, 2, "EDGEPROXY_APP=web")
-	old, current := m.POPs[0], m.POPs[1]
-	old.Program = harness.BuildCommit(t, "12395739")
-	m.Start(t)
-	addCanarySite(t, current)
-	if code, _, errs := current.Run(t, "service", "set", "web", "--match", canaryRule); code == 0 || !strings.Contains(errs, old.Node) {
-		t.Errorf("the command exits with %d and says %q", code, errs)
-	}
-	current.MustRun(t, "service", "set", "web", "--match", canaryRule, "--force", "--wait", "60s")
-	awaitTestersResponse(t, current, "/", "200 next-1")
-	awaitTestersResponse(t, old, "/", "200 web-1")
-	awaitTestersResponse(t, old, "/admin", "403")
-
-	old.Kill(t)
-	old.Program = current.Program
-	old.Start(t)
-	awaitTestersResponse(t, old, "/", "200 next-1")
-}

@@ -234,17 +234,16 @@ func keepVisiting(t *testing.T, p *harness.POP, request string, words ...string)
 	return func() { cancel(); visitor.Wait() }
 }
 
-// TestOutlierInAMixedMesh: the backends are behind a POP of 0.7. One POP's failed visitor makes three POPs eject
-// the backend. The POP of 0.7 and one with --outliers=false keep it, and pass its 500 on.
+// TestOutlierInAMixedMesh: the backends are behind a POP of the last release. One POP's failed visitor makes that POP
+// and two of this version eject the backend. A POP with --outliers=false keeps it, and passes its 500 on.
 func TestOutlierInAMixedMesh(t *testing.T) {
 	needs.Declare(t, needs.Time)
-	s, m := planTwoRegions(t, 5)
-	ejecting, older, optedOut := s.pops[:3], s.pops[3], s.pops[4]
-	older.Program, optedOut.Args = harness.BuildCommit(t, "63c26f2f"), []string{"serve", "--outliers=false"}
+	s, m := planTwoRegions(t, 4)
+	ejecting, older, optedOut := s.pops[:3], s.pops[2], s.pops[3]
+	older.Program, optedOut.Args = harness.BuildLastRelease(t), []string{"serve", "--outliers=false"}
 	m.Start(t)
 	s.open(older, "--http", (*twoRegions).servePlain)
 	s.awaitTrials(ejecting...)
-	s.await(older, "served by near")
 	s.await(optedOut, "served by near")
 
 	s.breakNear(respondWith500, ejecting[0])
@@ -254,10 +253,9 @@ func TestOutlierInAMixedMesh(t *testing.T) {
 	}
 	enough := s.checks.Load() + 15 // some five seconds, which is longer than a comparison
 	harness.Eventually(t, harness.WaitTimeout, func() error {
-		for _, p := range []*harness.POP{older, optedOut} {
-			if s.await(p, "status 500"); p.Backends(t)["near"].State == "ejected" {
-				t.Fatalf("%s has ejected near", p.Node)
-			}
+		s.await(optedOut, "status 500")
+		if optedOut.Backends(t)["near"].State == "ejected" {
+			t.Fatalf("%s has ejected near", optedOut.Node)
 		}
 		if s.checks.Load() < enough {
 			return errors.New("the ejected backend gets no more checks")

@@ -33,11 +33,6 @@ type phpSite struct {
 
 func startPHPSite(t *testing.T) *phpSite {
 	needs.Declare(t, needs.Debian("php-fpm"))
-	return startPHPSiteBehind(t, harness.Binary)
-}
-
-// startPHPSiteBehind is startPHPSite with another program at the far POP. The caller declares the needs.
-func startPHPSiteBehind(t *testing.T, program string) *phpSite {
 	dir := socketDir(t)
 	writeFiles(t, dir, map[string]string{"outside.php": phpScript, "current": "-> 1"})
 	writeFiles(t, dir+"/1", map[string]string{
@@ -46,7 +41,6 @@ func startPHPSiteBehind(t *testing.T, program string) *phpSite {
 		"a.css": "a style", "404.html": "a static page", "docs/index.html": "a manual"})
 	m := harness.PlanMesh(t, 2, "EDGEPROXY_APP=web", "EDGEPROXY_FILE_ROOTS="+dir, "EDGEPROXY_SOCKET_ROOTS="+dir,
 		"EDGEPROXY_TRUSTED_FORWARDERS=127.0.0.0/8", "EDGEPROXY_BACKEND_WAIT_SECS=30")
-	m.POPs[1].Program = program
 	m.Start(t)
 	s := &phpSite{dir: dir, fpm: harness.StartFPM(t, "unix", dir+"/fpm"), near: m.POPs[0], far: m.POPs[1], pops: m.POPs}
 	s.run(t, "service add web --website --mode tcp --cache")

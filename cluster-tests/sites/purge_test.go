@@ -25,7 +25,7 @@ func expectNotified(t *testing.T, p *harness.POP, want bool) {
 
 func TestPurgeSkipsOnlyAStoppedPOP(t *testing.T) {
 	needs.Declare(t, needs.Time)
-	s := startCuttableSite(t, 2, harness.Binary)
+	s := startCuttableSite(t, 2)
 	const purge = "cache purge web --wait 1s"
 	s.stopFar(t)
 	harness.ExpectWords(t, s.near.MustRun(t, strings.Fields(purge)...), "purged at 1 of 2 POPs")
@@ -51,7 +51,7 @@ func TestPurgeSkipsOnlyAStoppedPOP(t *testing.T) {
 
 func TestPurgeHoldsAtAPOPThatStartsCutOff(t *testing.T) {
 	needs.Declare(t, needs.Time)
-	s := startCuttableSite(t, 2, harness.Binary)
+	s := startCuttableSite(t, 2)
 	s.stopFar(t)
 	s.cutOffFar(true)
 	s.far.Start(t)
@@ -68,7 +68,7 @@ func TestPurgeHoldsAtAPOPThatStartsCutOff(t *testing.T) {
 
 func TestLastSurvivorKeepsItsCache(t *testing.T) {
 	needs.Declare(t, needs.Time)
-	s := startCuttableSite(t, 2, harness.Binary)
+	s := startCuttableSite(t, 2)
 	s.near.Kill(t)
 	s.far.WaitFor(t, func() error { return s.far.CheckMember(s.near.Node, "failed") })
 	s.far.Stop(t)
@@ -86,7 +86,7 @@ func TestPurgeOutlastsALaggingReplica(t *testing.T) {
 	for name, restart := range map[string]bool{"running": false, "restarted": true} {
 		t.Run(name, func(t *testing.T) {
 			needs.Declare(t)
-			s := startCuttableSite(t, 2, harness.Binary)
+			s := startCuttableSite(t, 2)
 			harness.ExpectExit(t, s.near, "cache purge web --tag page --wait 30s", 0)
 			if restart {
 				s.far.Stop(t)

@@ -38,15 +38,14 @@ func listenForPROXY(t *testing.T, dir string) (net.Listener, string) {
 	return proxyListener{ln}, flags + " --proxy-protocol v2"
 }
 
-// TestOneFailedVisitorIsEnough: the checks of / begin and end the outage of each kind of endpoint, at the visitor's POP,
-// behind another one, and behind one of 0.6. An app whose home page is slow has no outage.
+// TestOneFailedVisitorIsEnough: the checks of / begin and end the outage of each kind of endpoint, at the visitor's POP
+// and behind others. An app whose home page is slow has no outage.
 func TestOneFailedVisitorIsEnough(t *testing.T) {
 	needs.Declare(t, needs.Time)
 	dir := socketDir(t)
 	m := harness.PlanMesh(t, 3, "EDGEPROXY_SOCKET_ROOTS="+dir, "EDGEPROXY_HTTP_ADDR=off",
 		"EDGEPROXY_HEALTH_CHECK=tcp interval=30s timeout=30s", harness.LongConnectTimeout)
-	front, older := m.POPs[0], m.POPs[2]
-	older.Program = harness.BuildCommit(t, "1175d013")
+	front, far := m.POPs[0], m.POPs[2]
 	front.Start(t) // alone, so that it gets the address
 	addr := harness.FreeAddress(t)
 	addSite := func(app, http string) {
@@ -54,11 +53,8 @@ func TestOneFailedVisitorIsEnough(t *testing.T) {
 	}
 	addSite("slow", "1.1")
 	harness.WaitForListener(t, addr)
-	m.POPs[1].Start(t)
-	older.Start(t)
+	harness.StartAll(t, m.POPs[1:]...)
 	harness.WaitForMesh(t, m.POPs...)
-	monitor := harness.ServeReceiver(t, harness.Listen(t))
-	harness.ExpectExit(t, front, "alert add monitor --format heartbeat --app slow "+monitor.URL, 2, older.Node, "0.7")
 	visitor := harness.NewVisitor(t, addr, false)
 
 	var isBroken atomic.Bool
@@ -96,10 +92,10 @@ func TestOneFailedVisitorIsEnough(t *testing.T) {
 	for _, app := range apps {
 		visitor.Expect(t, "https://"+app+".test/page", "", "500")
 	}
-	waitForFailingApps(t, older, apps)
+	waitForFailingApps(t, far, apps)
 	harness.WaitForWarning(t, front, true, "the checks of / fail at POP "+front.Node)
 	isBroken.Store(false)
-	waitForFailingApps(t, older, nil)
+	waitForFailingApps(t, far, nil)
 	select {
 	case err := <-slowCheck:
 		if err != nil {

@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
@@ -21,55 +20,45 @@ func writeAndRecord(t *testing.T, p *harness.POP, statements string) {
 	waitForHistory(t, p)
 }
 
-// TestRemovalsBesideReleasedPOP: today's removals win over the updates of each release, which can add the rows again.
-// The removal of a POP before 0.8 loses, and the revived row stays.
-func TestRemovalsBesideReleasedPOP(t *testing.T) {
+// TestRemovalsBesideTheLastRelease: a removal at either POP wins over an update at the other. The rows can be added again.
+func TestRemovalsBesideTheLastRelease(t *testing.T) {
 	needs.Declare(t, needs.Time)
-	for i, commit := range harness.Releases {
-		t.Run(commit, func(t *testing.T) {
-			needs.Declare(t)
-			s := planCuttableSite(t, 2)
-			today, old := s.near, s.far
-			old.Program, s.NoBarrier = harness.BuildCommit(t, commit), true
-			s.Start(t)
-			const rows = "SELECT id, weight FROM backends UNION ALL SELECT app, soft_limit FROM services ORDER BY 1"
-			insert := func(ids ...string) (statements string) {
-				for _, id := range ids {
-					statements += strings.Replace(insertBackend, "ID", id, 1)
-				}
-				return statements + "INSERT INTO services (app) VALUES ('db');"
-			}
-			writeAndRecord(t, today, insert("by-api", "by-sql", "removed", "revived"))
-			harness.WaitForEqualRows(t, harness.ConvergeTimeout, s.POPs...)
-
-			s.cutOffFar(true)
-			old.SQL(t, "DELETE FROM backends WHERE id = 'revived'")
-			waitUntilLaterThan(t, old, s.POPs)
-			today.SQL(t, "DELETE FROM backends WHERE id <> 'revived'; DELETE FROM services; UPDATE backends SET weight = 2")
-			waitUntilLaterThan(t, today, s.POPs)
-			writeAndRecord(t, old, "UPDATE backends SET weight = 3; UPDATE services SET soft_limit = 3")
-			s.cutOffFar(false)
-			merged, addedAgain := "", "by-api|4\nby-sql|4\ndb|4"
-			if removalLoses := i < 7; removalLoses {
-				merged, addedAgain = "revived|2", addedAgain+"\nrevived|4"
-			}
-			harness.WaitForResult(t, rows, merged, s.POPs...)
-			harness.WaitForWarning(t, today, true, "service db was removed at "+today.Node, old.Node+" is lost")
-
-			writeAndRecord(t, old, insert("by-sql"))
-			if a := old.MustRequest(t, "POST", "/api/v1/backends", `{"id":"by-api","app":"db","region":"eu","addr":"127.0.0.1:9"}`); a.Code != 201 {
-				t.Fatalf("%d %s", a.Code, a.Body)
-			}
-			waitForHistory(t, old)
-			writeAndRecord(t, old, "UPDATE backends SET weight = 4; UPDATE services SET soft_limit = 4")
-			harness.WaitForResult(t, rows, addedAgain, s.POPs...)
-		})
+	s := planCuttableSite(t, 2)
+	today, old := s.near, s.far
+	old.Program, s.NoBarrier = harness.BuildLastRelease(t), true
+	s.Start(t)
+	const rows = "SELECT id, weight FROM backends UNION ALL SELECT app, soft_limit FROM services ORDER BY 1"
+	insert := func(ids ...string) (statements string) {
+		for _, id := range ids {
+			statements += strings.Replace(insertBackend, "ID", id, 1)
+		}
+		return statements + "INSERT INTO services (app) VALUES ('db');"
 	}
+	writeAndRecord(t, today, insert("by-api", "by-sql", "removed", "removed-by-old"))
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, s.POPs...)
+
+	s.cutOffFar(true)
+	old.SQL(t, "DELETE FROM backends WHERE id = 'removed-by-old'")
+	waitUntilLaterThan(t, old, s.POPs)
+	today.SQL(t, "DELETE FROM backends WHERE id <> 'removed-by-old'; DELETE FROM services; UPDATE backends SET weight = 2")
+	waitUntilLaterThan(t, today, s.POPs)
+	writeAndRecord(t, old, "UPDATE backends SET weight = 3; UPDATE services SET soft_limit = 3")
+	s.cutOffFar(false)
+	harness.WaitForResult(t, rows, "", s.POPs...)
+	harness.WaitForAdvice(t, today, true, "service db was removed at "+today.Node, old.Node+" is lost")
+
+	writeAndRecord(t, old, insert("by-sql"))
+	if a := old.MustRequest(t, "POST", "/api/v1/backends", `{"id":"by-api","app":"db","region":"eu","addr":"127.0.0.1:9"}`); a.Code != 201 {
+		t.Fatalf("%d %s", a.Code, a.Body)
+	}
+	waitForHistory(t, old)
+	writeAndRecord(t, old, "UPDATE backends SET weight = 4; UPDATE services SET soft_limit = 4")
+	harness.WaitForResult(t, rows, "by-api|4\nby-sql|4\ndb|4", s.POPs...)
 }
 
 func TestStatusNamesConcurrentChanges(t *testing.T) {
 	needs.Declare(t, needs.Time)
-	s := startCuttableSite(t, 2, harness.Binary)
+	s := startCuttableSite(t, 2)
 	for _, command := range []string{"service add wiki --private", "route set web / --allow 192.0.2.1", "client deny all --app web"} {
 		harness.MustRunAt(t, s.near, "%s --wait 30s", command)
 	}
@@ -80,26 +69,21 @@ func TestStatusNamesConcurrentChanges(t *testing.T) {
 	s.far.MustRun(t, "client", "forget", "all", "--app", "web")
 	s.cutOffFar(false)
 	for _, p := range s.POPs {
-		harness.WaitForWarning(t, p, true, "service wiki was removed at "+s.near.Node)
-		harness.WaitForWarning(t, p, true, "the access to web was changed at two POPs")
-		for _, w := range p.Status(t).Warnings {
-			if (w.Help == "update-lost" || w.Help == "access-changed-twice") && w.Severity != api.Advice {
-				t.Errorf("%+v", w)
-			}
-		}
+		harness.WaitForAdvice(t, p, true, "service wiki was removed at "+s.near.Node)
+		harness.WaitForAdvice(t, p, true, "the access to web was changed at two POPs")
 	}
 	s.far.ExpectLog(t, "warning begins", "update-lost")
 	s.far.ExpectLog(t, "warning begins", "access-changed-twice")
 
 	harness.MustRunAt(t, s.near, "route set web / --allow 192.0.2.1 --wait 30s")
-	harness.WaitForWarning(t, s.near, false, "the access to web")
-	harness.WaitForWarning(t, s.near, true, "service wiki was removed")
+	harness.WaitForAdvice(t, s.near, false, "the access to web")
+	harness.WaitForAdvice(t, s.near, true, "service wiki was removed")
 }
 
 // TestOneGuardReplacesAnother: one transaction swaps a client rule for a route's allow, or back, while strangers come.
 func TestOneGuardReplacesAnother(t *testing.T) {
 	needs.Declare(t, needs.CPU)
-	p := startCuttableSite(t, 1, harness.Binary).near
+	p := startCuttableSite(t, 1).near
 	addr := harness.FreeAddress(t)
 	harness.MustRunAt(t, p, "service set web --listen %s", addr)
 	harness.MustRunAt(t, p, "route set web / --allow 192.0.2.1")

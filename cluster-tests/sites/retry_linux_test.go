@@ -39,7 +39,6 @@ func TestRetryAtEachKind(t *testing.T) {
 		"hang by h2c":    {"--http=h2c", (*twoRegions).servePlain, hangUntilClientLeaves},
 		"TLS and strict": {"--http --hard 4", (*twoRegions).serveTLS, respondWith500},
 		"PHP":            {"--website", (*twoRegions).servePHP, respondWith500},
-		"behind 0.9":     {"--website --force", (*twoRegions).servePlain, respondWith500},
 	} {
 		t.Run(name, func(t *testing.T) {
 			if name == "PHP" {
@@ -48,13 +47,10 @@ func TestRetryAtEachKind(t *testing.T) {
 			needs.Declare(t, needs.Time)
 			s, m := planTwoRegions(t, 2)
 			front, back := s.pops[0], s.pops[1]
-			switch name {
-			case "TLS and strict":
+			if name == "TLS and strict" {
 				for _, p := range s.pops {
 					p.Args = []string{"serve", "--strict-limits=on"}
 				}
-			case "behind 0.9":
-				back.Program = harness.BuildCommit(t, "75009954")
 			}
 			m.Start(t)
 			s.open(back, c.service+" --retry --access-log --affinity-ttl 0", c.serve)

@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
@@ -75,16 +74,10 @@ func (s splitSite) set(p *harness.POP, place, setting, value string) {
 	}
 }
 
-func (s splitSite) restart(p *harness.POP, program string) {
-	p.Stop(s.t)
-	p.Program = program
-	p.Start(s.t)
-}
-
-// Three POPs, one of them of 0.4, make random changes in random partitions. The last change of each item holds.
-func TestReleasedRandomRouteChangesSurvive(t *testing.T) {
+// Three POPs, one of them of the last release, make random changes in random partitions. The last change of each item holds.
+func TestRandomRouteChangesSurvive(t *testing.T) {
 	needs.Declare(t, needs.Time)
-	s, random := startSplitSite(t, harness.Binary, harness.Binary, harness.BuildCommit(t, "c6e47cdd")), harness.NewRand(t)
+	s, random := startSplitSite(t, harness.Binary, harness.Binary, harness.BuildLastRelease(t)), harness.NewRand(t)
 	want := map[string]string{} // a line for each item
 	for round := range 12 {
 		written := map[string]bool{}
@@ -118,59 +111,42 @@ func TestReleasedRandomRouteChangesSurvive(t *testing.T) {
 	}
 }
 
-func TestReleasedRoutesMergeThroughUpgradeAndRollback(t *testing.T) {
+func TestRoutesMergeWhateverWritesThem(t *testing.T) {
 	needs.Declare(t, needs.Time)
-	released := harness.BuildCommit(t, "c6e47cdd")
-	s := startSplitSite(t, released, released)
-	p, old := s.POPs[0], s.POPs[1]
-
-	t.Log("a change that 0.4 has lost stays lost after an upgrade and a join")
-	s.split(0, 1)
-	s.set(p, "/lost", "allow", "off")
-	waitUntilLaterThan(t, p, s.POPs)
-	s.set(old, "/", "text", "home")
+	s := startSplitSite(t, harness.Binary, harness.Binary, harness.Binary)
+	p, second, third := s.POPs[0], s.POPs[1], s.POPs[2]
+	s.set(second, "/", "text", "home")
 	const home = "/ status=200 text=home"
-	lostAt := time.Now().Unix()
-	s.heal(home)
-	s.restart(p, harness.Binary)
-	harness.WaitUntil(t.Context(), time.Unix(lostAt+1, 0)) // a POP knows its age in seconds
-	joined := s.Add(t)
-	s.place(joined)
-	joined.Start(t)
 	s.heal(home)
 	backup, file := filepath.Join(t.TempDir(), "backup.db"), filepath.Join(t.TempDir(), "mesh.yaml")
-	joined.MustRun(t, "backup", backup)
+	third.MustRun(t, "backup", backup)
 
 	t.Log("a command, sqlite3 and apply")
 	s.split(0, 1, 2)
-	old.MustRun(t, "route", "set", "web", "/admin", "--allow", "DE")
+	second.MustRun(t, "route", "set", "web", "/admin", "--allow", "DE")
 	p.SQL(t, "UPDATE options SET value = value || char(10) || '/sql status=410' WHERE id = 'services/web/restrict_routes'")
 	harness.WaitForResult(t, "SELECT count(*) FROM crdt_inbox", "0", p)
 	bySQL := p.LatestChange(t).Change
-	harness.Overwrite(t, file, []byte(strings.Replace(joined.MustRun(t, "export"), "home", "applied", 1)))
-	joined.MustRun(t, "apply", file)
+	harness.Overwrite(t, file, []byte(strings.Replace(third.MustRun(t, "export"), "home", "applied", 1)))
+	third.MustRun(t, "apply", file)
 	const applied = "/ status=200 text=applied"
 	s.heal(applied, "/admin allow=DE", "/sql status=410")
 	for _, p := range s.POPs {
 		waitForPage(t, p, "/admin", "403")
 	}
-	joined.MustRun(t, "undo", bySQL, "--yes")
+	third.MustRun(t, "undo", bySQL, "--yes")
 	s.heal(applied, "/admin allow=DE")
 
-	t.Log("rollback, and upgrade again")
-	s.restart(p, released)
-	harness.WaitForMesh(t, s.POPs...)
+	t.Log("a removal and an addition")
 	s.split(0, 1, 2)
 	s.set(p, "/admin", "allow", "")
-	s.set(old, "/new", "allow", "BR")
+	s.set(second, "/new", "allow", "BR")
 	s.heal(applied, "/new allow=BR")
-	s.restart(p, harness.Binary)
-	harness.WaitForMesh(t, s.POPs...)
 
 	t.Log("a conflict is a warning until the next change")
 	s.split(0, 1, 2)
 	s.set(p, "/new", "status", "404")
-	s.set(old, "/new", "redirect", "/")
+	s.set(second, "/new", "redirect", "/")
 	s.heal(applied, "/new allow=BR status=404")
 	const conflict = "route /new has status, not redirect"
 	harness.WaitForWarning(t, p, true, conflict)
@@ -179,8 +155,8 @@ func TestReleasedRoutesMergeThroughUpgradeAndRollback(t *testing.T) {
 
 	t.Log("a restored POP catches up, unless its rows count as written now")
 	s.heal(applied, "/new allow=BR")
-	joined.MustRun(t, "restore", backup)
+	third.MustRun(t, "restore", backup)
 	s.heal(applied, "/new allow=BR")
-	joined.MustRun(t, "restore", backup, "--as-written")
+	third.MustRun(t, "restore", backup, "--as-written")
 	s.heal(home)
 }

@@ -123,43 +123,6 @@ func TestDefaultListenerDoesNotWalkAroundAHost(t *testing.T) {
 	})
 }
 
-// TestReleasedPOPAndRoutes: a POP that does not know routes serves nothing of the site, and DNS leaves it out.
-func TestReleasedPOPAndRoutes(t *testing.T) {
-	needs.Declare(t, needs.Time)
-	for commit, warning := range map[string]string{"a55a30d8": "does not support --routes", "716e1d9": "serves every path of web"} {
-		t.Run(commit, func(t *testing.T) {
-			needs.Declare(t)
-			m := harness.PlanMesh(t, 2, "EDGEPROXY_HTTP_ADDR=off", "EDGEPROXY_PUBLIC_ZONE=edge.example.com")
-			old, today := m.POPs[0], m.POPs[1]
-			old.Program = harness.BuildCommit(t, commit)
-			for i, p := range m.POPs {
-				p.SetEnv("EDGEPROXY_APP", "web")
-				p.SetEnv("EDGEPROXY_DNS_ADDR", harness.FreeAddress(t))
-				p.SetEnv("EDGEPROXY_PUBLIC_ADDR", fmt.Sprint("203.0.113.", i+1))
-				p.SetEnv("EDGEPROXY_POSITION", []string{"-23.5,-46.6", "50.1,8.7"}[i])
-			}
-			m.Start(t)
-			today.MustRun(t, "service", "add", "web", "--http", "--mode", "tcp", "--force")
-			today.MustRun(t, "backend", "add", "web-1", "--app", "web", "--region", "eu", "--addr", harness.StartWebApp(t, "web-1", nil))
-			const explain = "explain 200.160.2.3 --app web"
-			waitForOutput(t, today, explain, "sends the client to "+old.Node+".")
-			expectRefusal(t, today, "route set web /admin --status 404", old.Node)
-			harness.MustRunAt(t, today, "route set web /admin --status 404 --force")
-			harness.ExpectWords(t, fmt.Sprint(today.Status(t).Warnings), old.Node, warning)
-			waitForOutput(t, today, explain, "sends the client to "+today.Node+".")
-			harness.NewVisitor(t, today.Listen, false).Expect(t, "http://localhost/admin", "", "404")
-			if commit == "a55a30d8" {
-				old.WaitFor(t, func() error {
-					if harness.NewVisitor(t, old.Listen, false).Check("http://localhost/", "", "web-1") == nil {
-						return fmt.Errorf("%s still serves the site", old.Node)
-					}
-					return nil
-				})
-			}
-		})
-	}
-}
-
 // TestRoutesThatAPeerWrites: routes of a newer or faulty POP close the site. It stays closed
 // after a crash, and valid routes survive one too.
 func TestRoutesThatAPeerWrites(t *testing.T) {

@@ -150,22 +150,10 @@ func TestStatusSaysWhyThereIsNoBackend(t *testing.T) {
 	expectCause("the app has no backend")
 }
 
-func TestStreamAndCookieSwitchesNeedForceBeside05(t *testing.T) {
+func TestExplainNamesTheAffinityCookie(t *testing.T) {
 	needs.Declare(t, needs.Time)
-	m := harness.PlanMesh(t, 2, "EDGEPROXY_APP=web")
-	current, old := m.POPs[0], m.POPs[1]
-	old.Program = harness.BuildCommit(t, "870dd705")
-	m.Start(t)
-	harness.MustRunAt(t, current, "service add web --http --mode tcp --hard 1")
-	for _, flag := range []string{"--free-streams", "--affinity-cookie"} {
-		harness.ExpectWords(t, fmt.Sprint(current.RunCommand("service", "set", "web", flag)), "not supported by POP "+old.Node, "--force")
-		current.MustRun(t, "service", "set", "web", flag, "--force")
-	}
-	harness.MustRunAt(t, current, "backend add web-1 --app web --region eu --addr %s --wait 60s", harness.StartWebApp(t, "web-1", serveEvents))
-	for _, p := range []*harness.POP{current, current, old} {
-		waitForStatus(t, p, "/events", http.StatusOK)
-	}
-	listen := harness.FreeAddress(t)
-	current.MustRun(t, "service", "set", "web", "--listen", listen, "--force")
-	harness.ExpectWords(t, current.MustRun(t, "explain", "--json", "--url", "http://"+listen+"/"), "affinity cookie")
+	p, listen := harness.NewMesh(t, 1).POPs[0], harness.FreeAddress(t)
+	harness.MustRunAt(t, p, "service add web --http --mode tcp --affinity-cookie --listen %s", listen)
+	harness.MustRunAt(t, p, "backend add web-1 --app web --region eu --addr %s", harness.StartWebApp(t, "web-1", nil))
+	harness.ExpectWords(t, p.MustRun(t, "explain", "--json", "--url", "http://"+listen+"/"), "affinity cookie")
 }

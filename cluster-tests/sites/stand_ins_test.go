@@ -20,10 +20,9 @@ type fileSite struct {
 	dir       string // of near
 }
 
-func startFileSite(t *testing.T, farProgram string) fileSite {
+func startFileSite(t *testing.T) fileSite {
 	m, dirs := harness.PlanMesh(t, 2), []string{t.TempDir(), t.TempDir()}
 	s := fileSite{t, m.POPs[0], m.POPs[1], dirs[0]}
-	s.far.Program = farProgram
 	for i, own := range []string{"near.pdf about.html", "far.pdf team.html"} {
 		for name := range strings.FieldsSeq("index.html 404.html nobody.png .env " + own) {
 			harness.Overwrite(t, dirs[i]+"/"+name, []byte(name))
@@ -77,19 +76,6 @@ func (s fileSite) expectFilesBeforePages() {
 	s.expect("GET /f/.env text/html", "404 404.html")
 }
 
-func TestReleasedPOPBesideStandIns(t *testing.T) {
-	needs.Declare(t, needs.Time)
-	s := startFileSite(t, harness.BuildCommit(t, "c6e47cdd"))
-	s.expectFilesBeforePages()
-	expectRefusal(t, s.near, "route set web /f --if-missing web", s.far.Node)
-	s.run("backend remove files-1")
-	s.near = s.far
-	s.expect("GET /f/far.pdf?NEW", "404")
-	s.expect("GET /f/near.pdf", "200 near.pdf")
-	s.expect("GET /f/about", "404 404 Not Found")
-	s.expect("GET /f/about text/html", "200 index.html")
-}
-
 // expectOneRequest checks that the limit of a route counts each request for a path once.
 func (s fileSite) expectOneRequest(route, path string) {
 	s.run("route set web " + route + " --rate-limit 1/1h")
@@ -100,7 +86,7 @@ func (s fileSite) expectOneRequest(route, path string) {
 
 func TestStandIns(t *testing.T) {
 	needs.Declare(t, needs.Time)
-	s := startFileSite(t, harness.Binary)
+	s := startFileSite(t)
 	s.expectFilesBeforePages()
 	s.expectOneRequest("/f/about.html", "/f/about")
 	s.expectOneRequest("/f/about", "/f/about")

@@ -2,8 +2,6 @@ package sites
 
 import (
 	"fmt"
-	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 
@@ -34,44 +32,4 @@ func TestMaintenanceBehindATargetIsNoOutage(t *testing.T) {
 	if warnings := fmt.Sprint(p.Status(t).Warnings); strings.Contains(warnings, "are not served") {
 		t.Error(warnings)
 	}
-}
-
-// A POP of 0.4 goes on with the options of the site, and both the command and status say so.
-func TestReleasedPOPBesideATargetWithOwnOptions(t *testing.T) {
-	needs.Declare(t, needs.Time)
-	m := harness.PlanMesh(t, 2, "EDGEPROXY_APP=web")
-	old, current := m.POPs[0], m.POPs[1]
-	old.Program = harness.BuildCommit(t, "c6e47cdd")
-	m.Start(t)
-	app := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, strings.Repeat("text ", 400)) }))
-	defer app.Close()
-	compresses := func(p *harness.POP, want bool) {
-		t.Helper()
-		p.WaitFor(t, func() error {
-			res, err := app.Client().Get("http://" + p.Listen + "/api")
-			if err != nil {
-				return err
-			}
-			if res.Body.Close(); res.StatusCode != http.StatusOK || res.Uncompressed != want {
-				return fmt.Errorf("%s answers %s, compressed: %v", p.Node, res.Status, res.Uncompressed)
-			}
-			return nil
-		})
-	}
-	current.MustRun(t, "service", "add", "web", "--website", "--mode", "tcp")
-	current.MustRun(t, "route", "set", "web", "/api", "--to", "api")
-	_, _, errs := current.Run(t, "service", "set", "api", "--compress=false")
-	harness.ExpectWords(t, errs, old.Node, "a target's own --compress")
-	harness.ExpectWords(t, fmt.Sprint(current.Status(t).Warnings), old.Node, "a target's own --compress")
-	current.MustRun(t, "backend", "add", "api-1", "--app", "api", "--region", "eu", "--pop", current.Node, "--addr", app.Listener.Addr().String())
-	compresses(current, false)
-	compresses(old, true)
-	old.MustRun(t, "check")
-
-	old.Kill(t)
-	old.Program = current.Program
-	old.Start(t)
-	compresses(old, false)
-	current.MustRun(t, "service", "set", "api", "--compress=")
-	compresses(old, true)
 }

@@ -164,7 +164,7 @@ func TestRestoredIntoNewMesh(t *testing.T) {
 	b.Launch(t)
 	b.WaitFor(t, func() error { return b.CheckNotReady("because the mesh rejects it", "pop forget pop-1") })
 	b.Stop(t)
-	harness.Eventually(t, harness.WaitTimeout, func() error { return a.RunCommand("members", "forget", "pop-1") })
+	harness.Eventually(t, harness.WaitTimeout, func() error { return a.RunCommand("pop", "forget", "pop-1") })
 	harness.WaitForResult(t, "SELECT count(*) FROM pop_keys WHERE node='pop-1'", "0", a)
 	b.Start(t)
 	harness.WaitForResult(t, "SELECT count(*) FROM backends WHERE id='kept'", "1", a, b)

@@ -20,8 +20,7 @@ import (
 // POST /api/v1/confirm. It never fails a test, and does not wait
 //
 //   - for a POP that has ended, is frozen, is not listed as alive, or names a fault such as a full disk,
-//   - while the test has cut a link or has set firewall rules,
-//   - after a write at a POP before 0.5.
+//   - while the test has cut a link or has set firewall rules.
 
 const (
 	firstConfirmWait = 50 * time.Millisecond // doubles; an absent POP delays each request by this time

@@ -60,13 +60,20 @@ func ExpectWords(t *testing.T, text string, words ...string) {
 // WaitForWarning waits until the status of p has a warning with these words, or until it has none.
 func WaitForWarning(t *testing.T, p *POP, want bool, words ...string) {
 	t.Helper()
-	Eventually(t, WaitTimeout, func() error {
-		all := p.Status(t).Warnings
-		if slices.ContainsFunc(all, func(w api.Warning) bool { return ContainsAll(w.String(), words) }) != want {
-			return fmt.Errorf("a warning with %q: want %v, there are %v", words, want, all)
-		}
-		return nil
-	})
+	Eventually(t, WaitTimeout, func() error { return checkWarnings(p.Status(t).Warnings, want, words) })
+}
+
+// WaitForAdvice is WaitForWarning for the warnings that status lists as advice.
+func WaitForAdvice(t *testing.T, p *POP, want bool, words ...string) {
+	t.Helper()
+	Eventually(t, WaitTimeout, func() error { return checkWarnings(p.Status(t).Advice, want, words) })
+}
+
+func checkWarnings(all []api.Warning, want bool, words []string) error {
+	if slices.ContainsFunc(all, func(w api.Warning) bool { return ContainsAll(w.String(), words) }) != want {
+		return fmt.Errorf("a warning with %q: want %v, there are %v", words, want, all)
+	}
+	return nil
 }
 
 // MustRunAt is POP.MustRun for a formatted command line whose arguments have no spaces.

@@ -45,17 +45,20 @@ func Main(m *testing.M) {
 	MainOnHost(m)
 }
 
-// isolate starts this program again in a new network namespace, and returns only if that fails.
-// It builds the released programs first, because Go cannot fetch their modules from there.
+// isolate starts this program again in a new network namespace, and returns only if that fails. Go cannot fetch modules
+// from there, so it first downloads those of this version and of LastRelease. That needs no network if Go has them.
+// If a download fails, the build that needs the module reports it.
 func isolate() error {
 	if err := findRepo(); err != nil {
 		return err
 	}
-	for _, commit := range Releases {
-		_ = buildCommit(commit, os.DevNull) // the tests that need the program report the error
-	}
-	const script = `go mod download; exec unshare --net sh -c 'ip link set lo up && exec "$@"' sh "$@"`
-	return syscall.Exec("/bin/sh", append([]string{"sh", "-c", script, "sh"}, os.Args...), append(os.Environ(), isolatedVariable+"=1"))
+	const script = `go mod download
+		module=$(mktemp -d)
+		git -C "$1" archive ` + LastRelease + ` go.mod go.sum | tar -x -C "$module" && go -C "$module" mod download
+		rm -r "$module"
+		shift
+		exec unshare --net sh -c 'ip link set lo up && exec "$@"' sh "$@"`
+	return syscall.Exec("/bin/sh", append([]string{"sh", "-c", script, "sh", RepoRoot}, os.Args...), append(os.Environ(), isolatedVariable+"=1"))
 }
 
 // MainOnHost is Main without the network namespace, for tests that reach the containers of the machine's Docker.

@@ -206,13 +206,6 @@ func (l *launchedProcesses) signalAll(t testing.TB) {
 // SecondSignalDelay is longer than the time in which edgeproxy counts two SIGTERMs as one.
 const SecondSignalDelay = 300 * time.Millisecond
 
-// isReleaseEndedByLateSignal reports whether a program of BuildCommit has died of SIGTERM. Early releases stop catching
-// signals just before they exit, and on a busy machine the second signal can come then.
-func isReleaseEndedByLateSignal(cmd *exec.Cmd) bool {
-	_, isRelease := commitBuilds.Load(strings.TrimPrefix(filepath.Base(cmd.Path), filepath.Base(Binary)+"-"))
-	return isRelease && cmd.ProcessState.Sys().(syscall.WaitStatus).Signal() == syscall.SIGTERM
-}
-
 // endProcess stops a process that still runs at the end of its test. The test fails if the
 // exit code is not 0.
 func endProcess(t testing.TB, cmd *exec.Cmd, ended <-chan struct{}) {
@@ -229,7 +222,7 @@ func endProcess(t testing.TB, cmd *exec.Cmd, ended <-chan struct{}) {
 	}
 	select {
 	case <-ended:
-		if code := cmd.ProcessState.ExitCode(); code != 0 && !isReleaseEndedByLateSignal(cmd) {
+		if code := cmd.ProcessState.ExitCode(); code != 0 {
 			t.Errorf("edgeproxy ended with %s, want 0", cmd.ProcessState)
 		}
 	case <-time.After(WaitTimeout):

@@ -12,10 +12,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
-// Releases are the commits of the released versions, the oldest first. Later versions stay
-// compatible with their files, commands and gossip.
-var Releases = []string{"b44e68d", "716e1d9", "a55a30d8", "c6e47cdd", "870dd705", "1175d013", "63c26f2f", "5415f486", "75009954", "12395739"}
-
 // LastRelease is the commit of the release before this one, 1.1. A POP works beside it, and can be rolled back to it.
 const LastRelease = "a4bf1a98"
 
@@ -71,6 +67,12 @@ func buildCommit(commit, to string) error {
 
 // commitBuilds has a function for each commit that puts its program beside Binary, once.
 var commitBuilds sync.Map
+
+// BuildLastRelease is BuildCommit for LastRelease.
+func BuildLastRelease(t testing.TB) string {
+	t.Helper()
+	return BuildCommit(t, LastRelease)
+}
 
 // BuildCommit builds edgeproxy from a commit of this repository, and returns the path
 // of the program. The test may replace that file.

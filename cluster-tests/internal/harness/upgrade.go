@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Upgrade runs "edgeproxy upgrade", and waits until only the new process accepts clients. That
+// Upgrade runs "edgeproxy pop upgrade", and waits until only the new process accepts clients. That
 // process ends with the test.
 func (p *POP) Upgrade(t testing.TB) {
 	t.Helper()
@@ -22,7 +22,7 @@ func (p *POP) Upgrade(t testing.TB) {
 // UpgradeWithOverlap is Upgrade without the wait, so the old process may still accept clients.
 func (p *POP) UpgradeWithOverlap(t testing.TB) {
 	t.Helper()
-	code, out, stderr := p.Run(t, "upgrade", "--api", p.APIAddr())
+	code, out, stderr := p.Run(t, "pop", "upgrade", "--api", p.APIAddr())
 	if code != 0 {
 		t.Fatalf("upgrade ended with %d: %s%s", code, out, stderr)
 	}
