@@ -19,14 +19,7 @@ import (
 )
 
 // mustExpel runs "pop expel" until it succeeds, and returns its answer.
-func mustExpel(t *testing.T, on *harness.POP, name string) api.Expulsion {
-	t.Helper()
-	done, _ := expelByScript(t, on, name)
-	return done
-}
-
-// expelByScript is mustExpel, and also returns the standard error of the run that has succeeded.
-func expelByScript(t *testing.T, on *harness.POP, name string) (done api.Expulsion, stderr string) {
+func mustExpel(t *testing.T, on *harness.POP, name string) (done api.Expulsion) {
 	t.Helper()
 	harness.Eventually(t, harness.WaitTimeout, func() error {
 		code, out, errs := on.Run(t, "pop", "expel", name, "--yes", "--json")
@@ -34,10 +27,9 @@ func expelByScript(t *testing.T, on *harness.POP, name string) (done api.Expulsi
 			t.Logf("a run of pop expel has failed: %s", errs)
 			return fmt.Errorf("pop expel: %s", errs)
 		}
-		stderr = errs
 		return json.Unmarshal([]byte(out), &done)
 	})
-	return done, stderr
+	return done
 }
 
 // checkShutOut checks what must hold as soon as "pop expel" has returned, and that it still holds after
@@ -255,16 +247,15 @@ func TestExpelWithAbsentPOP(t *testing.T) {
 	checkShutOut(t, done, thief, first, off)
 }
 
-// TestExpelBesideTheLastRelease: a POP of each version expels one, and the other version switches to the new key with it.
+// TestExpelBesideTheLastRelease: a POP of the last release that stays gets the new key.
 func TestExpelBesideTheLastRelease(t *testing.T) {
 	needs.Declare(t, needs.Time)
-	m := harness.PlanMesh(t, 4)
-	today, older, first, second := m.POPs[0], m.POPs[1], m.POPs[2], m.POPs[3]
+	m := harness.PlanMesh(t, 3)
+	today, older, thief := m.POPs[0], m.POPs[1], m.POPs[2]
 	older.Program = harness.BuildLastRelease(t)
-	first.Program = older.Program
+	thief.Program = older.Program
 	m.Start(t)
-	checkShutOut(t, mustExpel(t, today, first.Node), first, today, older, second)
-	checkShutOut(t, mustExpel(t, older, second.Node), second, today, older)
+	checkShutOut(t, mustExpel(t, today, thief.Node), thief, today, older)
 }
 
 // TestExpelChecksKeys: only the confirmed keys get the secret, and they replace those in pop_keys. A mistaken

@@ -134,5 +134,5 @@ func TestWaitNamesAPOPThatCannotStore(t *testing.T) {
 	needs.Declare(t, needs.Time)
 	s := startCuttableSite(t, 2)
 	s.far.SQL(t, refuseRecords)
-	harness.AwaitReason(t, s.near, "client deny 192.0.2.9", s.far.Node+": it is failing")
+	harness.AwaitReason(t, s.near, "client deny 192.0.2.9", s.far.Node+": it cannot store changes")
 }
