@@ -19,14 +19,7 @@ import (
 )
 
 // mustExpel runs "pop expel" until it succeeds, and returns its answer.
-func mustExpel(t *testing.T, on *harness.POP, name string) api.Expulsion {
-	t.Helper()
-	done, _ := expelByScript(t, on, name)
-	return done
-}
-
-// expelByScript is mustExpel, and also returns the standard error of the run that has succeeded.
-func expelByScript(t *testing.T, on *harness.POP, name string) (done api.Expulsion, stderr string) {
+func mustExpel(t *testing.T, on *harness.POP, name string) (done api.Expulsion) {
 	t.Helper()
 	harness.Eventually(t, harness.WaitTimeout, func() error {
 		code, out, errs := on.Run(t, "pop", "expel", name, "--yes", "--json")
@@ -34,10 +27,9 @@ func expelByScript(t *testing.T, on *harness.POP, name string) (done api.Expulsi
 			t.Logf("a run of pop expel has failed: %s", errs)
 			return fmt.Errorf("pop expel: %s", errs)
 		}
-		stderr = errs
 		return json.Unmarshal([]byte(out), &done)
 	})
-	return done, stderr
+	return done
 }
 
 // checkShutOut checks what must hold as soon as "pop expel" has returned, and that it still holds after
@@ -255,18 +247,15 @@ func TestExpelWithAbsentPOP(t *testing.T) {
 	checkShutOut(t, done, thief, first, off)
 }
 
-// TestExpelRefusesOlderVersion: a released POP would pass the new key on, so nothing changes. It can be expelled itself.
-func TestExpelRefusesOlderVersion(t *testing.T) {
+// TestExpelBesideTheLastRelease: a POP of the last release that stays gets the new key.
+func TestExpelBesideTheLastRelease(t *testing.T) {
 	needs.Declare(t, needs.Time)
 	m := harness.PlanMesh(t, 3)
-	first, second, older := m.POPs[0], m.POPs[1], m.POPs[2]
-	older.Program = harness.BuildCommit(t, "716e1d9")
+	today, older, thief := m.POPs[0], m.POPs[1], m.POPs[2]
+	older.Program = harness.BuildLastRelease(t)
+	thief.Program = older.Program
 	m.Start(t)
-	if code, _, errs := first.Run(t, "pop", "expel", second.Node, "--yes"); code == 0 || !harness.ContainsAll(errs, []string{"before 0.3", older.Node}) {
-		t.Errorf("exit %d: %s", code, errs)
-	}
-	harness.WaitForMesh(t, m.POPs...)
-	checkShutOut(t, mustExpel(t, first, older.Node), older, first, second)
+	checkShutOut(t, mustExpel(t, today, thief.Node), thief, today, older)
 }
 
 // TestExpelChecksKeys: only the confirmed keys get the secret, and they replace those in pop_keys. A mistaken
