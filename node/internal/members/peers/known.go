@@ -63,7 +63,7 @@ type peer struct {
 	Adopted  bool   `json:"adopted,omitempty"`  // this POP has it from a Roster, and has never seen it alive
 }
 
-// Description is what a POP has last said about itself. It is zero in a file from before 0.4.
+// Description is what a POP has last said about itself. It is zero in a stored file from before 0.4.
 type Description struct {
 	Gossip netip.AddrPort    `json:"gossip,omitzero"`
 	Tags   map[string]string `json:"tags,omitempty"`

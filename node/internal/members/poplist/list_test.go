@@ -5,7 +5,6 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/frontdoor"
@@ -17,16 +16,15 @@ import (
 
 type tags = map[string]string
 
-func member(name, status string, more tags, can ...poplist.Ability) membership.Member {
+func member(name, status string, more tags) membership.Member {
 	m := membership.Member{Name: name, Self: name == "self", Status: status, Addr: netip.MustParseAddrPort("10.0.0.2:7946"), Tags: tags{poptags.Role: poptags.Edgeproxy}}
 	maps.Copy(m.Tags, more)
-	poplist.AddAbilities(m.Tags, can)
 	return m
 }
 
 // only returns the POP that a member with these tags is.
-func only(more tags, regions map[geo.Region]geo.Vector, can ...poplist.Ability) poplist.POP {
-	return poplist.New([]membership.Member{member("eu", "alive", more, can...)}, nil, regions).Peers[0]
+func only(more tags, regions map[geo.Region]geo.Vector) poplist.POP {
+	return poplist.New([]membership.Member{member("eu", "alive", more)}, nil, regions).Peers[0]
 }
 
 func names(pops []poplist.POP) (all []string) {
@@ -79,40 +77,6 @@ func TestPosition_IsOwnOrThatOfTheRegion(t *testing.T) {
 	} {
 		if got := only(test.tags, test.regions).Position; got != test.want {
 			t.Errorf("%v: %v, want %v", test.tags, got, test.want)
-		}
-	}
-}
-
-func TestLacking_NamesEveryPOPThatMayComeBack(t *testing.T) {
-	l := poplist.New([]membership.Member{
-		member("new", "alive", nil, "a", "b"), member("new-failed", "failed", nil, "b"),
-		member("old", "alive", tags{poptags.Tunnel: "1"}), member("old-failed", "failed", nil, "a"), member("old-left", "left", nil),
-		member("self", "alive", nil),
-	}, []string{"absent-new", "absent-old", "unknown"}, nil)
-	l.AddAbsent(member("absent-new", "failed", tags{poptags.Tunnel: "1"}, "b"), nil)
-	l.AddAbsent(member("absent-old", "failed", nil), nil)
-	for ability, want := range map[poplist.Ability]string{"b": "absent-old old old-failed", poplist.Tunnels: "absent-old new new-failed old-failed"} {
-		if got := strings.Join(l.Lacking(ability), " "); got != want {
-			t.Errorf("%s is lacked by %q, want %q", ability, got, want)
-		}
-	}
-}
-
-func TestAbilities_KeepTheirEncoding(t *testing.T) {
-	if got := only(nil, nil, "a", "b").Tags["can"]; got != "ypePiP" {
-		t.Errorf("the tag is %q: POPs of other versions would not understand it", got)
-	}
-}
-
-func TestAbilities_NeverMakeTagsTooLong(t *testing.T) {
-	many := make([]poplist.Ability, 50)
-	for i := range many {
-		many[i] = poplist.Ability(fmt.Sprint(i))
-	}
-	for length := 300; length <= 480; length++ {
-		p := only(tags{poptags.Keys: strings.Repeat("k", length)}, nil, many...)
-		if size := poptags.Size(p.Tags); size > poptags.MaxSize || length == 300 && !p.Can(many[49]) {
-			t.Fatalf("beside a tag of %d bytes: %d bytes, abilities %q", length, size, p.Tags[poptags.Abilities])
 		}
 	}
 }

@@ -22,7 +22,7 @@ func TestKeysFitAndProveOnlyAcceptedKeys(t *testing.T) {
 				t.Fatalf("%q proves a key that its POP lacks", tags[Keys])
 			}
 			if used <= 300 && !strings.HasPrefix(tags[Keys], strings.Join(ids[:min(len(ids), 10)], ",")) {
-				t.Fatalf("older POPs do not find the first keys in %q", tags[Keys])
+				t.Fatalf("the first keys are missing in %q", tags[Keys])
 			}
 		}
 	}

@@ -1,6 +1,9 @@
 package poptags
 
-import "testing"
+import (
+	"strings"
+	"testing"
+)
 
 // TestPublicAddrs: what another POP says of itself may be anything.
 func TestPublicAddrs(t *testing.T) {
@@ -15,6 +18,16 @@ func TestPublicAddrs(t *testing.T) {
 	} {
 		if got := FormatAddrs(PublicAddrs(map[string]string{Public: tag})); got != want {
 			t.Errorf("%q: %q, want %q", tag, got, want)
+		}
+	}
+}
+
+func TestStuckHeartbeatsNeverMakeTagsTooLong(t *testing.T) {
+	for used, fits := range map[int]bool{MaxSize - 30: true, MaxSize - 10: false} {
+		tags := map[string]string{"x": strings.Repeat("x", used)}
+		AddHeartbeatsStuck(tags)
+		if Size(tags) > MaxSize || (tags[HeartbeatsStuck] != "") != fits {
+			t.Errorf("beside a value of %d bytes: %d bytes, and the tag is %q", used, Size(tags), tags[HeartbeatsStuck])
 		}
 	}
 }
