@@ -1,4 +1,4 @@
-package crdt
+package crdt_test
 
 import (
 	"bytes"
@@ -7,34 +7,37 @@ import (
 	"testing"
 
 	"pgregory.net/rapid"
+
+	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/crdt/crdttest"
 )
 
 var (
-	someOrigin = rapid.Custom(func(t *rapid.T) Origin {
-		return Origin{Node: rapid.SampledFrom([]string{"sa-1", "us-1", "eu-1"}).Draw(t, "node"), Epoch: uint32(rapid.IntRange(1, 2).Draw(t, "epoch"))}
+	someOrigin = rapid.Custom(func(t *rapid.T) crdt.Origin {
+		return crdt.Origin{Node: rapid.SampledFrom([]string{"sa-1", "us-1", "eu-1"}).Draw(t, "node"), Epoch: uint32(rapid.IntRange(1, 2).Draw(t, "epoch"))}
 	})
-	someStamp = rapid.Custom(func(t *rapid.T) Stamp {
-		return Stamp{Time: Time(rapid.Uint64Range(1, 4).Draw(t, "time")), Origin: someOrigin.Draw(t, "origin"), Seq: rapid.Uint64Range(1, 3).Draw(t, "seq")}
+	someStamp = rapid.Custom(func(t *rapid.T) crdt.Stamp {
+		return crdt.Stamp{Time: crdt.Time(rapid.Uint64Range(1, 4).Draw(t, "time")), Origin: someOrigin.Draw(t, "origin"), Seq: rapid.Uint64Range(1, 3).Draw(t, "seq")}
 	})
 	someValue = rapid.OneOf(
-		rapid.Just(Value{}),
-		rapid.Map(rapid.Int64(), IntValue),
-		rapid.Map(rapid.Float64(), RealValue),
-		rapid.Map(rapid.StringN(0, 8, -1), TextValue),
-		rapid.Map(rapid.SliceOfN(rapid.Byte(), 0, 8), BlobValue),
+		rapid.Just(crdt.Value{}),
+		rapid.Map(rapid.Int64(), crdt.IntValue),
+		rapid.Map(rapid.Float64(), crdt.RealValue),
+		rapid.Map(rapid.StringN(0, 8, -1), crdt.TextValue),
+		rapid.Map(rapid.SliceOfN(rapid.Byte(), 0, 8), crdt.BlobValue),
 	)
-	someKey = rapid.Custom(func(t *rapid.T) Key {
-		return Key{Table: rapid.SampledFrom([]string{"backends", "services"}).Draw(t, "table"), PK: PK(TextValue(rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, "id")))}
+	someKey = rapid.Custom(func(t *rapid.T) crdt.Key {
+		return crdt.Key{Table: rapid.SampledFrom([]string{"backends", "services"}).Draw(t, "table"), PK: crdt.PK(crdt.TextValue(rapid.SampledFrom([]string{"a", "b", "c"}).Draw(t, "id")))}
 	})
 )
 
-func recordOf(key Key) *rapid.Generator[Record] {
-	return rapid.Custom(func(t *rapid.T) Record {
-		rec := Record{Key: key}
+func recordOf(key crdt.Key) *rapid.Generator[crdt.Record] {
+	return rapid.Custom(func(t *rapid.T) crdt.Record {
+		rec := crdt.Record{Key: key}
 		for _, column := range rapid.SliceOfNDistinct(rapid.SampledFrom([]string{"app", "port", "region", "weight"}), 0, 4, rapid.ID).Draw(t, "columns") {
-			rec.Cells = append(rec.Cells, Cell{Column: column, Value: someValue.Draw(t, "value"), Stamp: someStamp.Draw(t, "stamp")})
+			rec.Cells = append(rec.Cells, crdt.Cell{Column: column, Value: someValue.Draw(t, "value"), Stamp: someStamp.Draw(t, "stamp")})
 		}
-		slices.SortFunc(rec.Cells, func(a, b Cell) int { return bytes.Compare([]byte(a.Column), []byte(b.Column)) })
+		slices.SortFunc(rec.Cells, func(a, b crdt.Cell) int { return bytes.Compare([]byte(a.Column), []byte(b.Column)) })
 		if len(rec.Cells) == 0 || rapid.Bool().Draw(t, "deleted") {
 			rec.Dead = someStamp.Draw(t, "dead")
 		}
@@ -47,16 +50,16 @@ func TestMergeLaws(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		key := someKey.Draw(t, "key")
 		a, b, c := recordOf(key).Draw(t, "a"), recordOf(key).Draw(t, "b"), recordOf(key).Draw(t, "c")
-		if ab, ba := Merge(a, b), Merge(b, a); !ab.Equal(ba) {
+		if ab, ba := crdt.Merge(a, b), crdt.Merge(b, a); !ab.Equal(ba) {
 			t.Fatalf("not commutative:\n%v\n%v", ab, ba)
 		}
-		if l, r := Merge(Merge(a, b), c), Merge(a, Merge(b, c)); !l.Equal(r) {
+		if l, r := crdt.Merge(crdt.Merge(a, b), c), crdt.Merge(a, crdt.Merge(b, c)); !l.Equal(r) {
 			t.Fatalf("not associative:\n%v\n%v", l, r)
 		}
-		if aa := Merge(a, a); !aa.Equal(a) {
+		if aa := crdt.Merge(a, a); !aa.Equal(a) {
 			t.Fatalf("not idempotent:\n%v\n%v", aa, a)
 		}
-		if m := Merge(a, b); !Merge(m, a).Equal(m) {
+		if m := crdt.Merge(a, b); !crdt.Merge(m, a).Equal(m) {
 			t.Fatalf("what was merged changes the record again: %v", m)
 		}
 	})
@@ -67,7 +70,7 @@ func TestMergeKeepsTheLaterWrite(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		key := someKey.Draw(t, "key")
 		a, b := recordOf(key).Draw(t, "a"), recordOf(key).Draw(t, "b")
-		m := Merge(a, b)
+		m := crdt.Merge(a, b)
 		for _, column := range []string{"app", "port", "region", "weight"} {
 			got, x, y := m.Cell(column), a.Cell(column), b.Cell(column)
 			if got != x && got != y {
@@ -83,13 +86,13 @@ func TestMergeKeepsTheLaterWrite(t *testing.T) {
 	})
 }
 
-func someDelta(t *rapid.T) (d Delta) {
+func someDelta(t *rapid.T) (d crdt.Delta) {
 	for i := range rapid.IntRange(0, 4).Draw(t, "records") {
 		d.Records = append(d.Records, recordOf(someKey.Draw(t, "key")).Draw(t, fmt.Sprint("record ", i)))
 	}
 	for range rapid.IntRange(0, 3).Draw(t, "ranges") {
 		from := rapid.Uint64().Draw(t, "from")
-		d.Ranges = append(d.Ranges, Range{Origin: someOrigin.Draw(t, "origin"), From: from, To: rapid.Uint64Min(from).Draw(t, "to")})
+		d.Ranges = append(d.Ranges, crdt.Range{Origin: someOrigin.Draw(t, "origin"), From: from, To: rapid.Uint64Min(from).Draw(t, "to")})
 	}
 	return d
 }
@@ -99,11 +102,11 @@ func TestDeltaRoundTrip(t *testing.T) {
 		d := someDelta(t)
 		for i, frame := range append(d.Split(40), d) {
 			b := frame.Append(nil)
-			got, refused, err := DecodeDelta(b)
+			got, refused, err := crdt.DecodeDelta(b)
 			if err != nil || len(refused) > 0 {
 				t.Fatalf("frame %d: %v %v", i, err, refused)
 			}
-			if !slices.Equal(got.Ranges, frame.Ranges) || !slices.EqualFunc(got.Records, frame.Records, Record.Equal) {
+			if !slices.Equal(got.Ranges, frame.Ranges) || !slices.EqualFunc(got.Records, frame.Records, crdt.Record.Equal) {
 				t.Fatalf("frame %d came back as %v, was %v", i, got, frame)
 			}
 			if again := got.Append(nil); !bytes.Equal(again, b) {
@@ -118,12 +121,12 @@ func TestDeltaRoundTrip(t *testing.T) {
 // records.
 func TestConvergence(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		replicas := []*Replica{NewReplica(Origin{Node: "sa", Epoch: 1}), NewReplica(Origin{Node: "us", Epoch: 1}), NewReplica(Origin{Node: "eu", Epoch: 2})}
-		var sent []Delta
-		now := Time(1)
+		replicas := []*crdttest.Replica{crdttest.NewReplica(crdt.Origin{Node: "sa", Epoch: 1}), crdttest.NewReplica(crdt.Origin{Node: "us", Epoch: 1}), crdttest.NewReplica(crdt.Origin{Node: "eu", Epoch: 2})}
+		var sent []crdt.Delta
+		now := crdt.Time(1)
 		for range rapid.IntRange(1, 40).Draw(t, "steps") {
 			at := replicas[rapid.IntRange(0, 2).Draw(t, "at")]
-			now += Time(rapid.IntRange(0, 2).Draw(t, "tick"))
+			now += crdt.Time(rapid.IntRange(0, 2).Draw(t, "tick"))
 			switch rapid.IntRange(0, 5).Draw(t, "what") {
 			case 0, 1:
 				columns := rapid.MapOfN(rapid.SampledFrom([]string{"app", "port", "weight"}), someValue, 1, 3).Draw(t, "columns")
@@ -145,19 +148,19 @@ func TestConvergence(t *testing.T) {
 			for _, to := range replicas {
 				for _, from := range replicas {
 					for more := true; more; {
-						var d Delta
+						var d crdt.Delta
 						d, more = from.Since(to.Heads(), 60)
 						to.Apply(d)
 					}
-					if !to.heads.Covers(from.heads) {
-						t.Fatalf("heads %v lack some of %v after a whole exchange", to.heads, from.heads)
+					if !to.Heads().Covers(from.Heads()) {
+						t.Fatalf("heads %v lack some of %v after a whole exchange", to.Heads(), from.Heads())
 					}
 				}
 			}
 		}
 		for _, p := range replicas[1:] {
-			if !slices.EqualFunc(p.Records(), replicas[0].Records(), Record.Equal) {
-				t.Fatalf("%v and %v differ:\n%v\n%v", p.self, replicas[0].self, p.Records(), replicas[0].Records())
+			if !slices.EqualFunc(p.Records(), replicas[0].Records(), crdt.Record.Equal) {
+				t.Fatalf("replica %d differs from the first:\n%v\n%v", slices.Index(replicas, p), p.Records(), replicas[0].Records())
 			}
 			if p.Digest() != replicas[0].Digest() || !slices.Equal(p.States(), replicas[0].States()) {
 				t.Fatalf("equal rows, different digests")
@@ -169,9 +172,9 @@ func TestConvergence(t *testing.T) {
 // TestRangesEndAtGaps checks that a replica which received a later write before an earlier
 // one does not claim to have both. TestConvergence finds this only about once in 6,000 runs.
 func TestRangesEndAtGaps(t *testing.T) {
-	eu, us, sa := NewReplica(Origin{Node: "eu", Epoch: 1}), NewReplica(Origin{Node: "us", Epoch: 1}), NewReplica(Origin{Node: "sa", Epoch: 1})
-	key := func(id string) Key { return Key{Table: "backends", PK: PK(TextValue(id))} }
-	set := map[string]Value{"port": IntValue(1)}
+	eu, us, sa := crdttest.NewReplica(crdt.Origin{Node: "eu", Epoch: 1}), crdttest.NewReplica(crdt.Origin{Node: "us", Epoch: 1}), crdttest.NewReplica(crdt.Origin{Node: "sa", Epoch: 1})
+	key := func(id string) crdt.Key { return crdt.Key{Table: "backends", PK: crdt.PK(crdt.TextValue(id))} }
+	set := map[string]crdt.Value{"port": crdt.IntValue(1)}
 	first := eu.Write(key("a"), 1, set)
 	eu.Write(key("b"), 2, set)
 	third := eu.Write(key("c"), 3, set)
@@ -179,9 +182,9 @@ func TestRangesEndAtGaps(t *testing.T) {
 	us.Apply(first)
 	us.Apply(third)
 	us.Apply(fourth) // after the gap that b leaves
-	for _, from := range []*Replica{us, eu} {
+	for _, from := range []*crdttest.Replica{us, eu} {
 		for more := true; more; {
-			var d Delta
+			var d crdt.Delta
 			d, more = from.Since(sa.Heads(), first.Records[0].Size()+1) // so small that the second record exceeds the limit
 			sa.Apply(d)
 		}
@@ -192,19 +195,19 @@ func TestRangesEndAtGaps(t *testing.T) {
 }
 
 func FuzzDecodeDelta(f *testing.F) {
-	p := NewReplica(Origin{Node: "sa-1", Epoch: 1})
-	key := Key{Table: "backends", PK: PK(TextValue("sa-node-1"))}
-	d := p.Write(key, At(1700000000000), map[string]Value{"app": TextValue("myapp"), "port": IntValue(8080), "weight": RealValue(1.5), "x": BlobValue([]byte{0})})
+	p := crdttest.NewReplica(crdt.Origin{Node: "sa-1", Epoch: 1})
+	key := crdt.Key{Table: "backends", PK: crdt.PK(crdt.TextValue("sa-node-1"))}
+	d := p.Write(key, crdt.At(1700000000000), map[string]crdt.Value{"app": crdt.TextValue("myapp"), "port": crdt.IntValue(8080), "weight": crdt.RealValue(1.5), "x": crdt.BlobValue([]byte{0})})
 	f.Add(d.Append(nil))
-	f.Add(p.Delete(key, At(1700000000001)).Append(nil))
+	f.Add(p.Delete(key, crdt.At(1700000000001)).Append(nil))
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		d, _, err := DecodeDelta(b)
+		d, _, err := crdt.DecodeDelta(b)
 		if err != nil {
 			return
 		}
-		again, refused, err := DecodeDelta(d.Append(nil))
-		if err != nil || len(refused) > 0 || !slices.EqualFunc(again.Records, d.Records, Record.Equal) || !slices.Equal(again.Ranges, d.Ranges) {
+		again, refused, err := crdt.DecodeDelta(d.Append(nil))
+		if err != nil || len(refused) > 0 || !slices.EqualFunc(again.Records, d.Records, crdt.Record.Equal) || !slices.Equal(again.Ranges, d.Ranges) {
 			t.Fatalf("what was read does not come back: %v %v\n%v\n%v", err, refused, d, again)
 		}
 	})

@@ -64,7 +64,7 @@ func TestRegionPosition(t *testing.T) {
 		AP: {1.3521, 103.8198},   // Singapore
 	} {
 		p, ok := RegionPosition(region)
-		if km := Distance(p, city); !ok || km > 5 {
+		if km := p.Vector().Distance(city.Vector()); !ok || km > 5 {
 			t.Errorf("RegionPosition(%s) = %v, %t: %.1f km off", region, p, ok, km)
 		}
 	}

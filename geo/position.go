@@ -96,6 +96,3 @@ func (v Vector) Distance(w Vector) float64 {
 // norm returns the length of a vector. Unlike math.Hypot it does not prevent overflows, because its arguments are
 // within ±2.
 func norm(x, y, z float64) float64 { return math.Sqrt(x*x + y*y + z*z) }
-
-// Distance returns the great-circle distance between two positions in km, or +Inf if either is not Valid.
-func Distance(a, b Position) float64 { return a.Vector().Distance(b.Vector()) }

@@ -123,7 +123,7 @@ func TestDistanceKnown(t *testing.T) {
 		{"Frankfurt to Singapore", frankfurt, singapore, haversine(frankfurt, singapore), 1e-6},
 		{"Frankfurt to Singapore, by an atlas", frankfurt, singapore, 10_260, 30},
 	} {
-		if got := Distance(c.a, c.b); math.Abs(got-c.km) > c.give {
+		if got := c.a.Vector().Distance(c.b.Vector()); math.Abs(got-c.km) > c.give {
 			t.Errorf("%s: %.9f km, want %.9f ± %g", c.name, got, c.km, c.give)
 		}
 	}
@@ -151,17 +151,17 @@ func TestDistanceLaws(t *testing.T) {
 	const rounding = 1e-8 // km: a hundredth of a millimetre
 	rapid.Check(t, func(t *rapid.T) {
 		a, b, c := drawPosition(t, "a"), drawPosition(t, "b"), drawPosition(t, "c")
-		ab, ba := Distance(a, b), Distance(b, a)
+		ab, ba := a.Vector().Distance(b.Vector()), b.Vector().Distance(a.Vector())
 		if ab != ba {
 			t.Fatalf("%v to %v is %v km, back %v km", a, b, ab, ba)
 		}
 		if !(0 <= ab && ab <= 20015.2) {
 			t.Fatalf("%v to %v is %v km", a, b, ab)
 		}
-		if aa := Distance(a, a); aa != 0 {
+		if aa := a.Vector().Distance(a.Vector()); aa != 0 {
 			t.Fatalf("%v to itself is %v km", a, aa)
 		}
-		if ac, bc := Distance(a, c), Distance(b, c); ac > ab+bc+rounding {
+		if ac, bc := a.Vector().Distance(c.Vector()), b.Vector().Distance(c.Vector()); ac > ab+bc+rounding {
 			t.Fatalf("%v km from %v to %v is more than %v + %v over %v", ac, a, c, ab, bc, b)
 		}
 	})

@@ -78,23 +78,3 @@ func TestMeshTimeFollowsMostClocksAboveFanoutLimit(t *testing.T) {
 		clocks.expectAfter(l, 0, make([]time.Duration, 8)...)
 	})
 }
-
-// TestOlderPeerGetsNoMachineClock: a POP before 0.8 would reject the message.
-func TestOlderPeerGetsNoMachineClock(t *testing.T) {
-	const h = time.Hour
-	var clocks machineClocks
-	bubble(t, memnet.Config{Latency: region}, "a b", clocks.configure, func(t *testing.T, l *lab) {
-		l.startAll()
-		clocks.expectAfter(l, 0)
-		a := l.pops["a"].mesh
-		for protocol, want := range map[uint64]int{protocolEarlyForward: 0, protocolMachineClock: 2} {
-			clocks[0].Store(int64(h))
-			s := &stream{m: a, protocol: protocol}
-			s.reportClockStep()
-			s.reportClockMoved()
-			if len(s.messages.keys) != want {
-				t.Errorf("protocol %d: %d messages, want %d", protocol, len(s.messages.keys), want)
-			}
-		}
-	})
-}

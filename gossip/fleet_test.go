@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/crdt/crdttest"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
@@ -148,7 +149,7 @@ func (p *diskPOP) start() {
 	}
 	host := f.net.Host(p.ip)
 	p.mesh, err = New(Config{Node: p.name, Nonce: fmt.Sprint(time.Now().UnixNano()), Credentials: credentials(f.t, p.name, clusterKey(f.t, "A")),
-		Store: fillingStore{p.store, &p.isFull}, Tables: p.store.Tables, Retired: p.store, Dial: host.Dial, Gather: testGather}, log)
+		Store: fillingStore{p.store, &p.isFull}, Tables: p.store.Tables, Dial: host.Dial, Gather: testGather}, log)
 	f.must(err)
 	ln, err := host.Listen(7947)
 	f.must(err)
@@ -230,7 +231,7 @@ func (p *diskPOP) passBy(n, every int) {
 	var all crdt.Delta
 	for range n {
 		name, now := p.f.newName(), crdt.At(time.Now().UnixMilli())
-		r := crdt.NewReplica(crdt.Origin{Node: name, Epoch: uint32(time.Now().Unix())})
+		r := crdttest.NewReplica(crdt.Origin{Node: name, Epoch: uint32(time.Now().Unix())})
 		key := crdt.Key{Table: sqlite.PopKeys.Name, PK: crdt.PK(crdt.TextValue(name))}
 		r.Write(key, now, map[string]crdt.Value{"public_key": crdt.TextValue("k")})
 		if p.f.random.IntN(every) == 0 {

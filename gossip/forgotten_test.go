@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/crdt/crdttest"
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
 )
 
@@ -110,7 +111,7 @@ func TestSnapshotOfTwoFiles(t *testing.T) {
 				if part == 3 {
 					replaced.Store(true)
 					b.store.self.Epoch++
-					b.store.replica, b.store.horizon = crdt.NewReplica(b.store.self), crdt.VersionVector{}
+					b.store.replica, b.store.horizon = crdttest.NewReplica(b.store.self), crdt.VersionVector{}
 				}
 				return nil
 			}
@@ -148,7 +149,7 @@ func TestPullIntoTwoFiles(t *testing.T) {
 					replaced.Store(true)
 					a.store.set(func() {
 						a.store.self.Epoch++
-						a.store.replica = crdt.NewReplica(a.store.self)
+						a.store.replica = crdttest.NewReplica(a.store.self)
 					})
 				}
 				return nil

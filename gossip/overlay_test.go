@@ -340,8 +340,8 @@ func TestOverlayClockWithLoad(t *testing.T) {
 	})
 }
 
-// TestOverlayAndFullMesh mixes POPs with different limits. A POP with a higher limit, like one with an
-// older version, has streams to all. All POPs get all records and loads.
+// TestOverlayAndFullMesh mixes POPs with different limits. A POP with a higher limit
+// has streams to all. All POPs get all records and loads.
 func TestOverlayAndFullMesh(t *testing.T) {
 	t.Parallel()
 	for _, meshed := range []string{"d", "abdeg"} {

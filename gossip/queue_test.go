@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/crdt/crdttest"
 	"pgregory.net/rapid"
 )
 
@@ -14,7 +15,7 @@ import (
 func TestQueueNeverMovesAHeadTooEarly(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		self := crdt.Origin{Node: "a", Epoch: 1}
-		here, there := crdt.NewReplica(self), crdt.NewReplica(crdt.Origin{Node: "b", Epoch: 1})
+		here, there := crdttest.NewReplica(self), crdttest.NewReplica(crdt.Origin{Node: "b", Epoch: 1})
 		q := sendQueue{limit: rapid.IntRange(1, 5).Draw(t, "limit")}
 		for i := range rapid.IntRange(1, 60).Draw(t, "steps") {
 			switch rapid.SampledFrom([]string{"write", "write", "write", "flush", "pull", "told"}).Draw(t, "step") {
@@ -50,7 +51,7 @@ func TestQueueNeverMovesAHeadTooEarly(t *testing.T) {
 }
 
 func TestQueueKeepsOneStatePerRow(t *testing.T) {
-	here := crdt.NewReplica(crdt.Origin{Node: "a", Epoch: 1})
+	here := crdttest.NewReplica(crdt.Origin{Node: "a", Epoch: 1})
 	q := sendQueue{limit: 10}
 	for i := range 1000 {
 		if q.put(here.Write(backend(fmt.Sprint(i%3)), crdt.At(int64(i)), map[string]crdt.Value{"n": crdt.IntValue(int64(i))}), time.Time{}) {

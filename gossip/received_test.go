@@ -22,6 +22,13 @@ func runRelay(t *testing.T, change func(*Config), f func(t *testing.T, l *lab, w
 			p.cfg.FanoutLimit = 2
 			p.start()
 		}
+		for p, cutOff := range map[*pop]*pop{writer: last, last: writer} {
+			peers := l.peerList()
+			for i := range peers {
+				peers[i].Down = peers[i].Node == cutOff.name // otherwise the two would connect by a detour
+			}
+			p.mesh.SetPeers(peers)
+		}
 		l.within(time.Minute, "linked", func() bool { return l.neighbourLinks() == 4 })
 		writer.write("first", 1)
 		time.Sleep(2 * time.Second)
@@ -70,34 +77,28 @@ func TestRelayThatCannotStoreConfirmsNothing(t *testing.T) {
 	}
 }
 
-// TestOlderPeerGetsOnlyStoredWrites: before protocolEarlyForward, a peer takes a pushed range as a confirmation.
-func TestOlderPeerGetsOnlyStoredWrites(t *testing.T) {
+func TestForwardedWriteConfirmsNothing(t *testing.T) {
 	t.Parallel()
-	for protocol, wantStored := range map[uint64]bool{protocolOverlay: true, protocolEarlyForward: false} {
-		bubble(t, memnet.Config{Latency: region}, "a b c", func(c *Config) { c.FanoutLimit = 2 }, func(t *testing.T, l *lab) {
-			l.pops["a"].start()
-			l.pops["c"].start()
-			h := validHello()
-			h.max = protocol
-			b := connectAsB(l, h)
-			b.send(appendFrame(nil, kindLink, appendLink(linkChosen)))
-			l.within(5*time.Second, "linked", func() bool { return l.neighbourLinks() == 3 })
-			l.slowStores(time.Second)
-			l.pops["c"].write("row", 1)
-			pushed := b.readUntil(kindDelta) != nil
-			if stored := l.pops["a"].weight("row") == 1; !pushed || stored != wantStored {
-				t.Errorf("protocol %d: pushed %t, stored by then %t", protocol, pushed, stored)
-			}
+	bubble(t, memnet.Config{Latency: region}, "a b c", func(c *Config) { c.FanoutLimit = 2 }, func(t *testing.T, l *lab) {
+		l.pops["a"].start()
+		l.pops["c"].start()
+		b := connectAsB(l, validHello())
+		b.send(appendFrame(nil, kindLink, appendLink(linkChosen)))
+		l.within(5*time.Second, "linked", func() bool { return l.neighbourLinks() == 3 })
+		l.slowStores(time.Second)
+		l.pops["c"].write("row", 1)
+		pushed := b.readUntil(kindDelta) != nil
+		if stored := l.pops["a"].weight("row") == 1; !pushed || stored {
+			t.Errorf("pushed %t, stored by then %t", pushed, stored)
+		}
 
-			// An older peer does not announce what it has pushed.
-			other := crdt.Range{Origin: crdt.Origin{Node: "x", Epoch: 1}, To: 1}
-			b.send(appendFrame(nil, kindDelta, deltaFrame{delta: crdt.Delta{Ranges: []crdt.Range{other}}}.append))
-			time.Sleep(2 * region)
-			if confirmed := l.pops["a"].headsOf(l.pops["b"])[other.Origin] == 1; confirmed != wantStored {
-				t.Errorf("protocol %d: a forwarded range confirms: %t", protocol, confirmed)
-			}
-		})
-	}
+		other := crdt.Range{Origin: crdt.Origin{Node: "x", Epoch: 1}, To: 1}
+		b.send(appendFrame(nil, kindDelta, deltaFrame{delta: crdt.Delta{Ranges: []crdt.Range{other}}}.append))
+		time.Sleep(2 * region)
+		if l.pops["a"].headsOf(l.pops["b"])[other.Origin] != 0 {
+			t.Error("a forwarded range counts as stored")
+		}
+	})
 }
 
 func TestWriteToAnUnknownTableIsStoredFirst(t *testing.T) {

@@ -44,7 +44,7 @@ func TestDigestRepairs(t *testing.T) {
 	})
 }
 
-// TestComparisonsTakeTurns: one POP alone can repair the others, as among POPs of 1.0. It needs one comparison for each.
+// TestComparisonsTakeTurns: one POP alone can repair the others. It needs one comparison for each.
 func TestComparisonsTakeTurns(t *testing.T) {
 	t.Parallel()
 	bubble(t, memnet.Config{Latency: region}, "a b c d e f g", func(c *Config) { c.Digest = time.Hour }, func(t *testing.T, l *lab) {
@@ -62,40 +62,6 @@ func TestComparisonsTakeTurns(t *testing.T) {
 			healthy.mesh.Compare(t.Context())
 		}
 		l.within(time.Second, "repaired", l.equal())
-	})
-}
-
-// TestOlderPeersAreRepairedTogether: if rows differ at an older peer, the POP compares with the other older one at once.
-func TestOlderPeersAreRepairedTogether(t *testing.T) {
-	t.Parallel()
-	noTurnFor11s := func(c *Config) { c.Digest, c.Rand = 8*time.Second, func() float64 { return 0.9 } }
-	bubble(t, memnet.Config{Latency: region}, "a new old1 old2", noTurnFor11s, func(t *testing.T, l *lab) {
-		a := l.pops["a"]
-		a.start()
-		const older = protocolKeptTombstones - 1
-		peers := map[string]*rawPeer{}
-		for name, protocol := range map[string]uint64{"new": protocolMax, "old1": older, "old2": older} {
-			h := validHello()
-			h.node, h.max = name, protocol
-			peers[name] = connectAs(l, l.pops[name], h)
-		}
-		l.within(time.Second, "connected", func() bool { return l.connected() == len(peers) })
-		differsAt := func(name string, wantInAll uint64) {
-			t.Helper()
-			peers[name].send(appendFrame(nil, kindRows, rowsFrame{buckets: []int{0}}.append))
-			time.Sleep(time.Second)
-			if got := a.mesh.Stats().Digests; got != wantInAll {
-				t.Fatalf("%d comparisons after a difference at %s, want %d", got, name, wantInAll)
-			}
-		}
-		differsAt("new", 0)
-		differsAt("old1", 1)
-		if peers["old2"].readUntil(kindDigest) == nil {
-			t.Fatal("old2 got no digest")
-		}
-		differsAt("old2", 1) // or a lasting difference would keep them comparing
-		time.Sleep(a.cfg.Digest / 2)
-		differsAt("old2", 2)
 	})
 }
 

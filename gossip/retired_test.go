@@ -1,15 +1,13 @@
 package gossip
 
 import (
-	"context"
-	"errors"
 	"fmt"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/crdt/crdttest"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
 	"github.com/edgeproxy/edgeproxy/internal/retirement"
@@ -100,7 +98,7 @@ func TestLivePOPsAreRetired(t *testing.T) {
 func TestRetiredOriginWritesAgain(t *testing.T) {
 	runFleet(t, *seed, func(f *fleet) {
 		a, _ := f.add(0), f.add(0)
-		writer, now := crdt.NewReplica(crdt.Origin{Node: "writer", Epoch: 1}), crdt.At(time.Now().UnixMilli())
+		writer, now := crdttest.NewReplica(crdt.Origin{Node: "writer", Epoch: 1}), crdt.At(time.Now().UnixMilli())
 		a.receive(writer.Write(backend("b1"), now, map[string]crdt.Value{"weight": crdt.IntValue(1)}))
 		a.receive(writer.Delete(backend("b1"), now))
 		f.settle()
@@ -319,37 +317,4 @@ func TestComparisonRevivesNoRowWhileAListIsDamaged(t *testing.T) {
 			t.Errorf("the backends are %v, after %+v", ids, p.mesh.Stats())
 		}
 	})
-}
-
-// refusingRetiredHeads has too many heads for an older peer.
-type refusingRetiredHeads struct {
-	noRetiredHeads
-	calls *atomic.Int32
-}
-
-func (r refusingRetiredHeads) ShowRetired(context.Context, crdt.VersionVector) (bool, error) {
-	r.calls.Add(1)
-	return false, errors.New("too many")
-}
-
-// TestOnlyAnOlderPeerIsShownRetiredHeads: if that fails, its own pull fails, but this POP stays able to store.
-func TestOnlyAnOlderPeerIsShownRetiredHeads(t *testing.T) {
-	for protocol, wantCalls := range map[uint64]int32{protocolEarlyForward: 2, protocolRetirements: 0} {
-		var calls atomic.Int32
-		configure := func(c *Config) { c.Retired = refusingRetiredHeads{calls: &calls} }
-		bubble(t, memnet.Config{Latency: region}, "a b", configure, func(t *testing.T, l *lab) {
-			l.pops["a"].start()
-			h := validHello()
-			h.max, h.heads = protocol, crdt.VersionVector{{Node: "b", Epoch: 1}: 1}
-			b := connectAsB(l, h)
-			b.readUntil(kindPull)
-			b.send(appendFrame(nil, kindPulled, pulledFrame{id: 1, heads: h.heads}.append))
-			b.send(appendFrame(nil, kindPull, pullFrame{id: 1, heads: h.heads}.append))
-			answer, err := decodePulled(b.readUntil(kindPulled))
-			time.Sleep(time.Second)
-			if why := l.pops["a"].mesh.Unable(); err != nil || why != "" || calls.Load() != wantCalls || answer.failed != (wantCalls > 0) {
-				t.Errorf("protocol %d: %d calls, unable %q, answer %+v, %v", protocol, calls.Load(), why, answer, err)
-			}
-		})
-	}
 }

@@ -19,6 +19,10 @@ type Store interface {
 	// must get a snapshot.
 	Horizon(ctx context.Context) (crdt.VersionVector, error)
 
+	// WithRetired returns heads together with the heads of ended POPs that its markers stand for, as far as wanted
+	// has their origins.
+	WithRetired(ctx context.Context, heads, wanted crdt.VersionVector) (crdt.VersionVector, error)
+
 	// Since returns the next part of the writes that a peer with these heads lacks, of about limit
 	// bytes. more reports whether there is another part after that. The writes of an origin come in
 	// ascending order, and every part raises a head. Since does not change have.

@@ -43,7 +43,7 @@ func TestTablesAreDeclared(t *testing.T) {
 }
 
 // TestSilenceOfATable checks that a snapshot deletes no rows of tables that its sender does not have, as
-// with a sender of an older version.
+// with a sender of the release before.
 func TestSilenceOfATable(t *testing.T) {
 	seen := map[crdt.Key]struct{}{{Table: "backends", PK: "x"}: {}}
 	for what, c := range map[string]struct {

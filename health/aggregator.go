@@ -212,20 +212,6 @@ func (a *Aggregator) Fresh(pop string, within time.Duration, now time.Time) bool
 	return v != nil && now.Sub(v.reportedAt) <= within
 }
 
-// Down reports whether all verdicts on the backend are down. Without a verdict the backend counts
-// as up, because there is no reason not to try it.
-func (a *Aggregator) Down(id string) bool {
-	if len(a.activeVerdicts[id]) == 0 {
-		return false
-	}
-	for _, v := range a.activeVerdicts[id] {
-		if v.Up {
-			return false
-		}
-	}
-	return true
-}
-
 // Backends returns the ids of the backends with verdicts, sorted.
 func (a *Aggregator) Backends() []string { return slices.Sorted(maps.Keys(a.activeVerdicts)) }
 

@@ -4,7 +4,7 @@
 //	health.NewDuty(pops).Checkers(backend.ID, backend.Region, at) // at most two POPs
 //	state = state.Next(check, result)  // applies rise and fall
 //	verdicts.Learn(report, now)        // merges the verdicts of a POP
-//	down := verdicts.Down("sa-node-1") // all verdicts are down
+//	all := verdicts.Verdicts("sa-node-1")
 //
 // A backend is down only if the checks of all POPs that check it fail. One POP with a network
 // problem does not take the backend away from the others. Verdicts of a POP expire after Lease. The

@@ -10,8 +10,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
+	"github.com/edgeproxy/edgeproxy/internal/protocol"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
-	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
 )
 
 var nearby = memnet.Config{Latency: 10 * time.Millisecond}
@@ -211,10 +211,8 @@ func TestManyClusterKeys(t *testing.T) {
 		}
 		b.start()
 		m.settle()
-		for _, ability := range poplist.Own {
-			if lacking := a.db.POPs().Lacking(ability); len(lacking) > 0 {
-				t.Errorf("%v lacks %s", lacking, ability)
-			}
+		if older := a.db.POPs().Below(protocol.Current); len(older) > 0 {
+			t.Errorf("the keys have displaced the protocol of %v", older)
 		}
 		keys, err := b.Keys(ctx)
 		if len(keys) != 2*identity.MaxLive-1 {

@@ -18,17 +18,11 @@ import (
 // delays protocols in which the server speaks first, while their name is being checked.
 const challengeWait = 500 * time.Millisecond
 
-// httpChallenges is implemented by Certificates that are ordered from an authority.
-type httpChallenges interface {
-	// HTTPChallenges returns the open challenges of type http-01.
-	HTTPChallenges() []mesh.Challenge
-}
-
 func (s *Server) openChallenges() []mesh.Challenge {
-	if all, ok := s.certs.(httpChallenges); ok {
-		return all.HTTPChallenges()
+	if s.certs == nil {
+		return nil
 	}
-	return nil
+	return s.certs.HTTPChallenges()
 }
 
 // challengeProof returns the answer to the open challenge with this token, or "".
@@ -39,14 +33,6 @@ func (s *Server) challengeProof(token string) string {
 		}
 	}
 	return ""
-}
-
-// knownProofs returns challengeProof, or nil if the certificates do not list their challenges.
-func (s *Server) knownProofs() func(token string) string {
-	if _, ok := s.certs.(httpChallenges); !ok {
-		return nil
-	}
-	return s.challengeProof
 }
 
 // isChallenged reports whether an authority is checking a name of a service by HTTP.

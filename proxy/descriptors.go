@@ -10,9 +10,6 @@ import (
 
 var errNoDescriptor = fmt.Errorf("clients use all the file descriptors that this POP has for them (raise ulimit -n): %w", syscall.EMFILE)
 
-// activeTunnels are Tunnels that connect the clients of other POPs to backends, with one descriptor each.
-type activeTunnels interface{ Active() int64 }
-
 // hasDescriptors reports whether clients may take n more descriptors.
 func (s *Server) hasDescriptors(n int64) bool {
 	limit := int64(s.settings.Load().Descriptors)
@@ -20,8 +17,8 @@ func (s *Server) hasDescriptors(n int64) bool {
 		return true
 	}
 	used := 2*s.Active() + s.httpDescriptors.Load()
-	if tunnels, ok := s.dialer.Links.(activeTunnels); ok {
-		used += tunnels.Active()
+	if s.tunnels != nil {
+		used += s.tunnels.Active()
 	}
 	if s.otherDescriptors != nil {
 		used += s.otherDescriptors()

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/dialer"
+	"github.com/edgeproxy/edgeproxy/internal/dialer/dialertest"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -43,7 +44,7 @@ func (l closingLine) Dial(context.Context, string, string) (net.Conn, error) {
 	if l.err != nil {
 		return nil, l.err
 	}
-	near, far := net.Pipe()
+	near, far := dialertest.Pipe()
 	time.AfterFunc(l.lifetime, func() { far.Close() })
 	return near, nil
 }

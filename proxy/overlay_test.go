@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net"
 	"net/netip"
@@ -102,6 +103,14 @@ type tunnelTo struct{ backend netip.AddrPort }
 func (t tunnelTo) Dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	return fullOverlay{}.DialContext(ctx, "tcp", t.backend.String())
 }
+
+func (tunnelTo) DialEarly(context.Context, string, string, []byte, func(context.Context, io.Writer)) (net.Conn, error) {
+	return nil, errors.ErrUnsupported
+}
+
+func (tunnelTo) LinkID(string) uint32               { return 0 }
+func (tunnelTo) Ping(context.Context, string) error { return nil }
+func (tunnelTo) Active() int64                      { return 0 }
 
 // TestPickedOnce: a backend that only another POP reaches is picked once for each connection, so
 // that its share is that of any backend.

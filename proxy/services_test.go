@@ -49,6 +49,9 @@ func (c onlyCert) GetCertificate(*tls.ClientHelloInfo, []string) (*tls.Certifica
 	return &c.one, nil
 }
 
+func (onlyCert) ChallengeCertificate(string) *tls.Certificate { return nil }
+func (onlyCert) HTTPChallenges() []mesh.Challenge             { return nil }
+
 // secureBackend is a TLS server that sends its name and protocol, then echoes.
 func secureBackend(t testing.TB, name string) *backend {
 	config := &tls.Config{Certificates: []tls.Certificate{certFor(t, name)}, NextProtos: []string{"h2", "x"}}

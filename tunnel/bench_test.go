@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 	"github.com/rs/zerolog"
 )
 
@@ -45,7 +46,9 @@ func BenchmarkBulk(b *testing.B) {
 		_, _ = io.Copy(client, server)
 		_, _ = client.Close(), server.Close()
 	})
-	remote := New(Config{Backend: func(string) (netip.AddrPort, time.Duration, error) { return backend, time.Second, nil }}, zerolog.Nop())
+	remote := New(Config{Endpoint: func(string) (endpoint.Endpoint, time.Duration, error) {
+		return endpoint.Endpoint{Addr: backend}, time.Second, nil
+	}}, zerolog.Nop())
 	defer remote.Close()
 	peer := listen(b, func(c *net.TCPConn) { remote.Serve("local", tls.Server(c, config)) })
 	local := New(Config{Open: func(context.Context, string) (net.Conn, error) { return overTLS(peer), nil }}, zerolog.Nop())

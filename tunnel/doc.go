@@ -1,7 +1,7 @@
 // Package tunnel connects clients of one POP to backends that only another POP can reach, such
 // as an app at 127.0.0.1 on the other POP's machine.
 //
-//	t := tunnel.New(tunnel.Config{Open: openConn, Backend: localBackend}, log)
+//	t := tunnel.New(tunnel.Config{Open: openConn, Endpoint: localBackend}, log)
 //	conn, err := t.Dial(ctx, "us-1", "web-us")   // on the POP that has the client
 //	t.Serve(peer, conn)                          // on the POP that another has dialled
 //
@@ -16,5 +16,5 @@
 // most 1 GB, whatever the peers send.
 //
 // A peer asks for a backend by its ID, never by an address. So it reaches only backends that
-// Config.Backend returns.
+// Config.Endpoint returns.
 package tunnel

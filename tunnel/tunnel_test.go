@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/rs/zerolog"
 )
@@ -54,11 +55,11 @@ func listen(t testing.TB, serve func(*net.TCPConn)) netip.AddrPort {
 func pair(t testing.TB, backends map[string]netip.AddrPort) (local, remote *Tunnels) {
 	t.Helper()
 	remote = New(Config{
-		Backend: func(id string) (netip.AddrPort, time.Duration, error) {
+		Endpoint: func(id string) (endpoint.Endpoint, time.Duration, error) {
 			if addr, ok := backends[id]; ok {
-				return addr, 5 * time.Second, nil
+				return endpoint.Endpoint{Addr: addr}, 5 * time.Second, nil
 			}
-			return netip.AddrPort{}, 0, errors.New("no such backend here")
+			return endpoint.Endpoint{}, 0, errors.New("no such backend here")
 		},
 	}, zerolog.Nop())
 	addr := listen(t, func(c *net.TCPConn) { remote.Serve("local", c) })
@@ -361,8 +362,8 @@ func TestEarlyAnswer(t *testing.T) {
 // accepted it, so that the process does not exit meanwhile.
 func TestRetiredWhileConnecting(t *testing.T) {
 	local, remote := pair(t, map[string]netip.AddrPort{"echo": listen(t, echo)})
-	backend, active := remote.cfg.Backend, int64(0)
-	remote.cfg.Backend = func(id string) (netip.AddrPort, time.Duration, error) {
+	backend, active := remote.cfg.Endpoint, int64(0)
+	remote.cfg.Endpoint = func(id string) (endpoint.Endpoint, time.Duration, error) {
 		active = remote.Active()
 		return backend(id)
 	}
@@ -436,9 +437,9 @@ func TestConnecting(t *testing.T) {
 	backend := listen(t, echo)
 	local, remote := pair(t, nil)
 	missed := make(chan bool, 1)
-	remote.cfg.Backend = func(string) (netip.AddrPort, time.Duration, error) {
+	remote.cfg.Endpoint = func(string) (endpoint.Endpoint, time.Duration, error) {
 		missed <- remote.Connecting()
-		return backend, 5 * time.Second, nil
+		return endpoint.Endpoint{Addr: backend}, 5 * time.Second, nil
 	}
 	if remote.Connecting() {
 		t.Error("a client connects before there is one")

@@ -14,6 +14,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/bench/internal/figures"
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/crdt/crdttest"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/internal/retirement"
 )
@@ -138,7 +139,7 @@ func (p *pastPOPs) nextRetirement() []crdt.Delta {
 	marker, list, _ := retirement.Encode(crdt.VersionVector{}.Missing(ended))
 	writer, key := p.nextOrigin(), retirement.Key(marker)
 	p.earlier = crdt.VersionVector{marker: 1, writer: 1}
-	written := crdt.NewReplica(writer).Write(key, crdt.At(int64(p.epoch-300)*1000), map[string]crdt.Value{retirement.Column: crdt.BlobValue(list)})
+	written := crdttest.NewReplica(writer).Write(key, crdt.At(int64(p.epoch-300)*1000), map[string]crdt.Value{retirement.Column: crdt.BlobValue(list)})
 	written.Declared = map[string]bool{key.Table: true}
 	return []crdt.Delta{heads, written}
 }

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/crdt/crdttest"
 	"github.com/edgeproxy/edgeproxy/gossip/overlay"
 )
 
@@ -54,7 +55,7 @@ type pop struct {
 	upSince time.Duration
 	quiet   bool // no longer writes or sends heartbeats
 
-	replica           *crdt.Replica
+	replica           *crdttest.Replica
 	writes            int
 	heads             []uint32 // the replica's, by origin
 	trees             *overlay.Trees

@@ -5,6 +5,7 @@ import (
 	"runtime"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/crdt/crdttest"
 	"github.com/edgeproxy/edgeproxy/gossip/overlay"
 )
 
@@ -14,7 +15,7 @@ import (
 const frameOverhead = 5 + 22
 
 // writeRow writes a row of the ten-column table of backends, and returns the change.
-func writeRow(r *crdt.Replica, id string, ms int64, weight int) crdt.Delta {
+func writeRow(r *crdttest.Replica, id string, ms int64, weight int) crdt.Delta {
 	return r.Write(crdt.Key{Table: "backends", PK: crdt.PK(crdt.TextValue(id))}, crdt.At(ms), map[string]crdt.Value{
 		"app": crdt.TextValue("myapp"), "region": crdt.TextValue("sa"), "wg_ip": crdt.TextValue("10.50.1.1"), "port": crdt.IntValue(8080),
 		"healthy": crdt.IntValue(1), "weight": crdt.IntValue(int64(weight)), "soft_limit": crdt.IntValue(50), "hard_limit": crdt.IntValue(100),
@@ -57,11 +58,11 @@ func (m *message) size() uint64 {
 func recordMemory(rows, pops int) uint64 {
 	before := heapBytes()
 	names := make([]string, pops)
-	r := crdt.NewReplica(crdt.Origin{Node: "gru-0", Epoch: 1})
-	writers := make([]*crdt.Replica, pops)
+	r := crdttest.NewReplica(crdt.Origin{Node: "gru-0", Epoch: 1})
+	writers := make([]*crdttest.Replica, pops)
 	for i := range writers {
 		names[i] = metros[i%len(metros)].code + "-" + string(rune('0'+i%10)) + string(rune('0'+i/10%10)) + string(rune('0'+i/100))
-		writers[i] = crdt.NewReplica(crdt.Origin{Node: names[i], Epoch: 1})
+		writers[i] = crdttest.NewReplica(crdt.Origin{Node: names[i], Epoch: 1})
 	}
 	for i := range rows {
 		d := writeRow(writers[i%pops], names[i%pops]+"/"+string(rune(0x4e00+i)), epoch, i)

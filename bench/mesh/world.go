@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/crdt/crdttest"
 	"github.com/edgeproxy/edgeproxy/gossip/overlay"
 )
 
@@ -40,7 +41,7 @@ func newWorld(n int, seed uint64, loss float64) *world {
 			trees: overlay.NewTrees(name), links: map[string]*link{}, heads: make([]uint32, n), heartbeats: make([]uint32, n),
 			unannounced: map[uint32]bool{},
 		}
-		p.replica = crdt.NewReplica(p.origin())
+		p.replica = crdttest.NewReplica(p.origin())
 		w.pops, w.byName[name], w.index[p.origin()] = append(w.pops, p), p, uint32(i)
 	}
 	return w

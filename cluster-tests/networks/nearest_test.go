@@ -75,10 +75,10 @@ func TestTenPOPsAndThirtyCountries(t *testing.T) {
 			}
 			best := math.Inf(1)
 			for _, at := range positions {
-				best = min(best, geo.Distance(at, city))
+				best = min(best, at.Vector().Distance(city.Vector()))
 			}
 			first := answer.Answer[0].(*dns.A).A.String()
-			if worst = max(worst, geo.Distance(positions[first], city)-best); worst > 1000 {
+			if worst = max(worst, positions[first].Vector().Distance(city.Vector())-best); worst > 1000 {
 				return fmt.Errorf("%s gets %s, which is %.0f km farther than the best POP", country, first, worst)
 			}
 		}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/crdt/crdttest"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
@@ -104,10 +105,10 @@ func TestLiar(t *testing.T) {
 	evil := newLyingPOP(t, m.Key, "evil")
 	s := evil.openStream(t, p)
 
-	own := crdt.NewReplica(crdt.Origin{Node: "evil", Epoch: 1})
-	theirs := crdt.NewReplica(crdt.Origin{Node: other.Node, Epoch: 4_000_000_000})
+	own := crdttest.NewReplica(crdt.Origin{Node: "evil", Epoch: 1})
+	theirs := crdttest.NewReplica(crdt.Origin{Node: other.Node, Epoch: 4_000_000_000})
 	var d crdt.Delta
-	add := func(r *crdt.Replica, k crdt.Key, values map[string]crdt.Value) {
+	add := func(r *crdttest.Replica, k crdt.Key, values map[string]crdt.Value) {
 		one := r.Write(k, crdtNow(), values)
 		d.Records, d.Ranges = append(d.Records, one.Records...), append(d.Ranges, one.Ranges...)
 	}
@@ -158,7 +159,7 @@ func TestLiar(t *testing.T) {
 // Meanwhile the writes of another POP must reach all POPs, and clients must be
 // served. Memory may grow only by what the rows need; before is its use at the
 // start, in bytes.
-func testRowFlood(t *testing.T, m *harness.Mesh, s *recordStream, liar *crdt.Replica, rows, before int) {
+func testRowFlood(t *testing.T, m *harness.Mesh, s *recordStream, liar *crdttest.Replica, rows, before int) {
 	t.Helper()
 	p, other := m.POPs[0], m.POPs[1]
 	var flood sync.WaitGroup

@@ -18,6 +18,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/crdt/crdttest"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
@@ -180,7 +181,7 @@ func fillRelease(t *testing.T, m *harness.Mesh) {
 // of the year 2262.
 func sendNewerRecords(t *testing.T, m *harness.Mesh) {
 	t.Helper()
-	newer := crdt.NewReplica(crdt.Origin{Node: "newer", Epoch: 1})
+	newer := crdttest.NewReplica(crdt.Origin{Node: "newer", Epoch: 1})
 	now := crdt.At(releaseTime.UnixMilli())
 	var all crdt.Delta
 	for _, d := range []crdt.Delta{

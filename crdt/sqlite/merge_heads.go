@@ -10,7 +10,8 @@ import (
 )
 
 // maxHeadBytes limits the size of the heads. Beyond it, heads of new origins are not stored. Their records are still
-// merged. It is above the limit of versions before 0.8, so that a POP can join a mesh that has reached that, and retire its heads.
+// merged. It is above the limit that stored files from before 0.8 can have reached, so that a POP can join such a mesh,
+// and retire its heads.
 const maxHeadBytes = retirement.MaxVectorBytes + 64<<10
 
 // maxMarkers limits the markers in the heads, which a retirement must be able to add however full these are.
@@ -148,7 +149,7 @@ func (b *batch) adoptMarkers(d crdt.Delta) (hasAdopted bool, err error) {
 }
 
 // raiseHeads advances the heads over the delta's ranges. A retired head comes back if its origin has written more, or if the
-// sender has it in its vector beside all our markers. The sender is then that origin or a POP before 0.8, or has met one.
+// sender has it in its vector beside all our markers. The sender is then that origin, or has met it.
 func (b *batch) raiseHeads(d crdt.Delta) error {
 	hasOurMarkers, err := b.hasOurMarkers(d.Horizon)
 	if err != nil {

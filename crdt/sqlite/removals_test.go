@@ -70,7 +70,7 @@ func TestAnInsertThatArrivesLateWinsOverTheCorrection(t *testing.T) {
 	b.wantNotes()
 }
 
-// TestUpdateAfterTheRemovalWasCollected: the update loses only if it has met the removal, also at a POP before 0.8.
+// TestUpdateAfterTheRemovalWasCollected: the update loses only if it has met the removal.
 func TestUpdateAfterTheRemovalWasCollected(t *testing.T) {
 	for _, hasMet := range []bool{true, false} {
 		pops := newPOPsWithDB(t, "a", "b")

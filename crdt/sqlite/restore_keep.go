@@ -9,7 +9,6 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/history"
-	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 // KeepAccess prepares a copy of a database to take the place of the file current. It copies from there what
@@ -24,24 +23,10 @@ func KeepAccess(ctx context.Context, copied, current string, asWritten bool) err
 	}
 	defer c.Close()
 	_, missing := os.Stat(current)
-	if _, err := c.ExecContext(ctx, mesh.Tables.Get(Options.Name).DDL()); err != nil { // a copy from before 0.3 lacks it
-		return s.explain("write", err)
+	if err := s.addMissing(ctx, c, false); err != nil { // an old backup lacks tables and columns
+		return err
 	}
 	for _, t := range []Table{Tokens, Options, Changes} {
-		have, err := columnsOf(ctx, c, t.Name)
-		if err != nil {
-			return s.explain("read", err)
-		}
-		if len(have) == 0 { // of a version without the table
-			continue
-		}
-		for _, col := range t.addedColumns {
-			if !hasColumn(have, col.name) {
-				if _, err := c.ExecContext(ctx, "ALTER TABLE "+t.Name+" ADD COLUMN "+col.name+" "+col.kind); err != nil {
-					return s.explain("write", err)
-				}
-			}
-		}
 		if asWritten {
 			if _, err := c.ExecContext(ctx, "DELETE FROM "+t.Name+" WHERE "+keptRows(t)); err != nil {
 				return s.explain("write", err)

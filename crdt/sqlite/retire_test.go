@@ -1,11 +1,11 @@
 package sqlite
 
 import (
-	"errors"
 	"fmt"
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/crdt/crdttest"
 	"github.com/edgeproxy/edgeproxy/internal/retirement"
 )
 
@@ -16,7 +16,7 @@ func endedOrigin(i int) crdt.Origin {
 // withRetiredPOPs returns a POP that has retired n origins. Only the first has a record.
 func withRetiredPOPs(t *testing.T, n int) *pop {
 	p := newPop(t, newPath(t), "p")
-	d := crdt.NewReplica(endedOrigin(0)).Write(backend("b"), crdt.At(wall()), map[string]crdt.Value{"weight": crdt.IntValue(1)})
+	d := crdttest.NewReplica(endedOrigin(0)).Write(backend("b"), crdt.At(wall()), map[string]crdt.Value{"weight": crdt.IntValue(1)})
 	for i := 1; i < n; i++ {
 		d.Ranges = append(d.Ranges, crdt.Range{Origin: endedOrigin(i), To: 5})
 	}
@@ -50,7 +50,7 @@ func TestPeerCannotChangeOrDeleteAList(t *testing.T) {
 	p := withRetiredPOPs(t, 3)
 	before := p.digest()
 	_, otherList, _ := retirement.Encode([]crdt.Range{{Origin: endedOrigin(9), To: 1}})
-	liar, now := crdt.NewReplica(crdt.Origin{Node: "liar", Epoch: 100}), crdt.At(wall()+1)
+	liar, now := crdttest.NewReplica(crdt.Origin{Node: "liar", Epoch: 100}), crdt.At(wall()+1)
 	for marker := range retirement.Markers(must(p.Heads(t.Context()))) {
 		key := retirement.Key(marker)
 		for _, d := range []crdt.Delta{
@@ -66,27 +66,6 @@ func TestPeerCannotChangeOrDeleteAList(t *testing.T) {
 	}
 	if p.restart(t, true, func() {}); p.digest() != before || p.CanRetire(t.Context()) != nil {
 		t.Errorf("the list has changed: %v", p.CanRetire(t.Context()))
-	}
-}
-
-func TestHeadsThatAnOlderPOPGets(t *testing.T) {
-	for name, c := range map[string]struct {
-		ended, ofPeer, shown int
-		err                  error
-	}{
-		"all of a few thousand":                 {4000, 0, 4000, nil},
-		"of many, those that a record names":    {8000, 0, 1, nil},
-		"and those that the POP has":            {8000, 100, 100, nil},
-		"none if they exceed the limit of both": {19_000, 19_000, 0, errTooManyForOldPeer},
-	} {
-		p, peer := withRetiredPOPs(t, c.ended), crdt.VersionVector{}
-		for i := range c.ofPeer {
-			peer[endedOrigin(i)] = 1
-		}
-		_, err := p.ShowRetired(t.Context(), peer)
-		if shown := len(must(p.Heads(t.Context()))) - 2; shown != c.shown || !errors.Is(err, c.err) {
-			t.Errorf("%s: %d heads are shown: %v", name, shown, err)
-		}
 	}
 }
 
@@ -110,7 +89,7 @@ func TestOwnEpochsOutlastTheirRetirement(t *testing.T) {
 
 // TestPeerCannotFillTheVectorWithMarkers: no hello could hold it. A list that replaces them is still taken.
 func TestPeerCannotFillTheVectorWithMarkers(t *testing.T) {
-	p, liar := newPop(t, newPath(t), "p"), crdt.NewReplica(crdt.Origin{Node: "liar", Epoch: 1})
+	p, liar := newPop(t, newPath(t), "p"), crdttest.NewReplica(crdt.Origin{Node: "liar", Epoch: 1})
 	send := func(heads []crdt.Range) {
 		marker, list, _ := retirement.Encode(heads)
 		d := liar.Write(retirement.Key(marker), crdt.At(wall()), map[string]crdt.Value{retirement.Column: crdt.BlobValue(list)})

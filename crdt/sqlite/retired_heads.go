@@ -10,8 +10,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/retirement"
 )
 
-// The lists of package retirement are records without a table, which POPs before 0.8 store and pass on. They are
-// never deleted or quarantined. The replica keeps in memory the retired heads of the origins that its records name.
+// The lists of package retirement are records without a table. They are never deleted or quarantined.
+// The replica keeps in memory the retired heads of the origins that its records name.
 //
 // A POP has a marker in its heads only if it has all writes of the list. The marker is in its horizon too, so a peer
 // without it gets a snapshot.
@@ -89,7 +89,7 @@ func (p *replica) readRetirement(ctx context.Context, c *conn, marker crdt.Origi
 	return list, exists, err
 }
 
-// loadRetired checks the lists, and reads the heads that a version before 0.8 has not noted beside its records.
+// loadRetired checks the lists, and reads the heads that a stored file from before 0.8 lacks beside its records.
 func (p *replica) loadRetired(ctx context.Context, c *conn) error {
 	lacksHead := func(o crdt.Origin) bool { return o != p.self && p.isInterned(o) && p.head(o) == 0 }
 	found, isWhole, err := p.findRetired(ctx, c, p.heads, retiredSearch{wants: lacksHead})

@@ -15,15 +15,15 @@ func TestVerify(t *testing.T) {
 		}
 	}
 	verify(true)
-	first := s.VerifiedRows()
+	first := s.verified.hash
 	verify(true)
-	if rows := s.VerifiedRows(); rows == 0 || rows != first {
+	if rows := s.verified.hash; rows == 0 || rows != first {
 		t.Errorf("verified again: rows %d, then %d", first, rows)
 	}
 	put(t, s, "a")
 	wantPoll(t, s, true)
 	verify(true) // of the log
-	if rows := s.VerifiedRows(); rows == 0 || rows == first {
+	if rows := s.verified.hash; rows == 0 || rows == first {
 		t.Errorf("after a change: rows %d, then %d", first, rows)
 	}
 	settle(t, s)
@@ -42,7 +42,7 @@ func TestVerify(t *testing.T) {
 	if same, err := s.Verify(t.Context()); same {
 		t.Fatalf("the other rows were not found: %v", err)
 	}
-	if rows := s.VerifiedRows(); rows != 0 {
+	if rows := s.verified.hash; rows != 0 {
 		t.Errorf("after a difference: rows %d, want 0", rows)
 	}
 	wantPoll(t, s, true)

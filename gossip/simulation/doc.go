@@ -6,7 +6,7 @@
 //	go test ./gossip/simulation -run Cold -seed 7 -v -mesh-log
 //
 // A POP is built as package node builds it, except that the sockets are memnet's and routing.db is
-// a crdt.Replica with a quarantine. The seed determines the network, the writes and the faults.
+// a crdttest.Replica with a quarantine. The seed determines the network, the writes and the faults.
 // Runs with the same seed still differ, because serf and memberlist use random numbers of their
 // own, and the scheduler decides which goroutine sends first. So the limits in the tests come from
 // many runs.

@@ -6,13 +6,14 @@ import (
 	"sync"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/crdt/crdttest"
 	"github.com/edgeproxy/edgeproxy/gossip"
 )
 
 // maxAhead is how far a timestamp may be ahead of mesh time to be merged, as in crdt/sqlite.
 const maxAhead = 500 // ms
 
-// store is a gossip.Store with the records of a POP, in a crdt.Replica. As in crdt/sqlite, records
+// store is a gossip.Store with the records of a POP, in a crdttest.Replica. As in crdt/sqlite, records
 // with timestamps too far ahead are quarantined, and the local clock is set back if it was ahead.
 // To do that, the store creates the timestamps of local writes.
 type store struct {
@@ -20,7 +21,7 @@ type store struct {
 	self       crdt.Origin
 	seq        uint64
 	clock      crdt.Clock
-	replica    *crdt.Replica
+	replica    *crdttest.Replica
 	quarantine map[crdt.Key]crdt.Record
 	now        func() int64 // mesh time in ms
 }
@@ -29,7 +30,7 @@ var _ gossip.Store = (*store)(nil)
 
 func newStore(name string) *store {
 	self := crdt.Origin{Node: name, Epoch: 1}
-	return &store{self: self, replica: crdt.NewReplica(self), quarantine: map[crdt.Key]crdt.Record{}}
+	return &store{self: self, replica: crdttest.NewReplica(self), quarantine: map[crdt.Key]crdt.Record{}}
 }
 
 func (s *store) maxTime() crdt.Time { return crdt.At(s.now() + maxAhead) }
@@ -194,4 +195,9 @@ func (s *store) summary() (heads crdt.VersionVector, sum crdt.Sum, rows, held in
 func (s *store) heads() crdt.VersionVector {
 	h, _ := s.Heads(context.Background())
 	return h
+}
+
+// WithRetired returns heads, because this store retires none.
+func (*store) WithRetired(_ context.Context, heads, _ crdt.VersionVector) (crdt.VersionVector, error) {
+	return heads, nil
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/dialer/dialertest"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/rs/zerolog"
@@ -36,7 +37,7 @@ func (w *worker) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	near, far := net.Pipe()
+	near, far := dialertest.Pipe()
 	go func() {
 		defer far.Close()
 		if _, err := http.ReadRequest(bufio.NewReader(far)); err != nil {

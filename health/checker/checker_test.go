@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/health"
+	"github.com/edgeproxy/edgeproxy/internal/dialer/dialertest"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/rs/zerolog"
@@ -46,7 +47,7 @@ func (n *network) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 		return nil, &net.OpError{Op: "dial", Err: err}
 	}
 	time.Sleep(time.Millisecond) // of virtual time
-	a, b := net.Pipe()
+	a, b := dialertest.Pipe()
 	b.Close()
 	return a, nil
 }

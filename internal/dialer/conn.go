@@ -1,7 +1,6 @@
 package dialer
 
 import (
-	"errors"
 	"fmt"
 	"net"
 	"syscall"
@@ -76,20 +75,10 @@ func asConn(conn net.Conn, err error) (Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	if complete, ok := conn.(Conn); ok {
-		return complete, nil
+	complete, ok := conn.(Conn)
+	if !ok {
+		conn.Close()
+		return nil, fmt.Errorf("internal error: a connection of type %T cannot be half-closed or reset", conn)
 	}
-	return basicConn{conn}, nil
+	return complete, nil
 }
-
-// basicConn is a connection from another program's dial function that lacks a method of Conn.
-type basicConn struct{ net.Conn }
-
-func (c basicConn) CloseWrite() error {
-	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
-		return half.CloseWrite()
-	}
-	return fmt.Errorf("a connection of type %T cannot be half-closed", c.Conn)
-}
-
-func (basicConn) SetLinger(int) error { return errors.ErrUnsupported }

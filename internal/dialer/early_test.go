@@ -11,7 +11,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 )
 
-type earlyLinks struct{ dialer.Links }
+type earlyLinks struct{}
 
 func (earlyLinks) DialEarly(context.Context, string, string, []byte, func(context.Context, io.Writer)) (net.Conn, error) {
 	return nil, errors.ErrUnsupported
@@ -19,7 +19,7 @@ func (earlyLinks) DialEarly(context.Context, string, string, []byte, func(contex
 
 // Early data would reach the backend before the handshake, as plain text.
 func TestNoEarlyDataForTLS(t *testing.T) {
-	d := dialer.Dialer{Links: earlyLinks{}}
+	d := dialer.Dialer{EarlyLinks: earlyLinks{}}
 	for _, hasTLS := range []bool{false, true} {
 		to := dialer.Target{Through: "eu", Endpoint: endpoint.Endpoint{Transport: endpoint.Spec{TLS: hasTLS}.Transport()}}
 		if got := d.CanSendEarly(to); got == hasTLS {

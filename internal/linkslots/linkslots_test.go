@@ -32,7 +32,7 @@ func TestLinksAndPicksNeverShareASlot(t *testing.T) {
 		own.Add(-1)
 	}
 	admitted.Add(limit - 1) // so that any two clients at once are too many
-	count.Inherit(limit-1, 0)
+	count.Inherit(limit - 1)
 	var clients sync.WaitGroup
 	for _, client := range []func(){link, link, pick, pick} {
 		clients.Go(func() {

@@ -7,7 +7,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
-// A POP names its outliers in its load report. POPs before 0.8 ignore these notes.
+// A POP names its outliers in its load report.
 
 const (
 	noteTopic  = "outlier"

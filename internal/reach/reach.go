@@ -5,7 +5,7 @@
 //	"fra-1"      that POP
 //	"region:eu"  the POPs of exactly that region, and not those of eu-fra
 //
-// No POP's name has a colon. So a version before 0.9 takes a region for a missing POP, and never connects.
+// No POP's name has a colon, so a region cannot be taken for a POP.
 package reach
 
 import (

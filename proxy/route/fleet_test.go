@@ -125,7 +125,7 @@ func TestRisesNearALimitAreReportedAtOnce(t *testing.T) {
 func TestClaimedPlacesAreNotFreeWhenTheCountFalls(t *testing.T) {
 	m := newSharingMesh(equalBackends(1, 4)...)
 	m.routers[1].Learn(Report{POP: "0", Seq: math.MaxUint64 - 1, At: m.now, Counts: map[string]int64{"b0": 4}}, m.now)
-	notes := Notes{claimTopic: claimNotes(map[string]int64{"": 1, "b0": 4})}
+	notes := Notes{claimTopic: claimNotes(map[string]int64{"": dividesMark, "b0": 4})}
 	m.routers[1].Learn(Report{POP: "0", Seq: math.MaxUint64, At: m.now, Counts: map[string]int64{"b0": 1}, Notes: notes}, m.now)
 	if waiting := m.pick(1, 1, true); waiting != 1 {
 		t.Error("a client did not wait for places that another POP still claims")

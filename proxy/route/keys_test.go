@@ -265,7 +265,6 @@ func TestKeySettlesAtABackendThatAllPOPsReach(t *testing.T) {
 
 func TestConnectionWithAKeyPassesNoLimitInALargeMesh(t *testing.T) {
 	p := newKeyedPOP(time.Hour, []string{"affinity_key=address"}, "web-1", "web-2")
-	p.AskPOPs(func(string) bool { return true })
 	q := Query{App: "web", Client: netip.MustParseAddr("192.0.2.1"), IsTCP: true, Waits: true}
 	first := p.Pick(q, nil, p.now, 0)
 	first.Slot.Release(0)

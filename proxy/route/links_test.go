@@ -14,7 +14,6 @@ func routerWithBackendAt(pop string, reported int64, now time.Time) *Router {
 		Pops:     [][]any{{"db", pop}},
 	}
 	r := NewRouter(NewAffinity(0, 0))
-	r.AskPOPs(func(pop string) bool { return pop != "old" })
 	r.Update(mesh.NewSnapshot(mesh.POP{Node: "eu-1", Region: "eu"}, rows, nil), now)
 	r.Learn(Report{POP: "ap-1", Seq: 1, At: now, Whole: true, Counts: map[string]int64{"db": reported}}, now)
 	return r
@@ -22,9 +21,9 @@ func routerWithBackendAt(pop string, reported int64, now time.Time) *Router {
 
 func TestTrialSkipsABackendThatItsPOPCannotAdmit(t *testing.T) {
 	now := time.Unix(1e9, 0)
-	answeredFull, uncounted := routerWithBackendAt("us-1", 0, now), routerWithBackendAt("old", 20, now)
+	answeredFull, uncounted := routerWithBackendAt("us-1", 0, now), routerWithBackendAt("region:us", 20, now)
 	answeredFull.Slots.Get("db").FullAnswer().Record(now.Add(-time.Millisecond), now)
-	for name, r := range map[string]*Router{"answered full": answeredFull, "full by reports, at a POP of 0.7": uncounted} {
+	for name, r := range map[string]*Router{"answered full": answeredFull, "full by reports, in a region": uncounted} {
 		r.setTrials(r.Slots.Get("db"), 1)
 		if c := r.Pick(Query{App: "db", IsTCP: true, FullSince: now.UnixNano()}, nil, now, 1); c.Backend != nil {
 			t.Errorf("%s: the backend got a trial", name)
@@ -34,7 +33,7 @@ func TestTrialSkipsABackendThatItsPOPCannotAdmit(t *testing.T) {
 
 func TestAskingPOPsAllocatesNothing(t *testing.T) {
 	now := time.Unix(1e9, 0)
-	r := routerWithBackendAt("old", 20, now)
+	r := routerWithBackendAt("region:us", 20, now)
 	if n := testing.AllocsPerRun(10, func() { r.Pick(Query{App: "db", IsTCP: true}, nil, now, 1) }); n != 0 {
 		t.Errorf("a refused pick allocates %v times", n)
 	}

@@ -39,7 +39,7 @@ func newFullRegion(request time.Duration) *sharingMesh {
 // reportLoad makes the first POP hear that each POP of eu has this load.
 func (m *sharingMesh) reportLoad(percent string) {
 	for _, pop := range []string{"1", "2"} {
-		notes := Notes{claimTopic: claimNotes(map[string]int64{"": keepsRates}), loadTopic: {{"myapp", "eu " + percent}}}
+		notes := Notes{claimTopic: claimNotes(map[string]int64{"": dividesMark}), loadTopic: {{"myapp", "eu " + percent}}}
 		m.routers[0].Learn(Report{POP: pop, Seq: uint64(m.now.UnixNano()) + 1, At: m.now, Notes: notes}, m.now)
 	}
 }

@@ -58,13 +58,11 @@ func TestReserveGoesToAWaitingClient(t *testing.T) {
 func TestWhenAnIdleBackendIsReportedAsBusy(t *testing.T) {
 	for name, c := range map[string]struct {
 		backends, otherApps int
-		hasOlderPOP         bool
 		from, to            time.Duration
 	}{
-		"at the next tick":            {2, 0, false, 0, UrgentEvery},
-		"also with many apps":         {2, 60, false, 0, UrgentEvery},
-		"later, if reports are long":  {2, 60, true, 4 * UrgentEvery, ReportEvery},
-		"late, if there is no choice": {1, 0, false, time.Second, reportSmallAfter + ReportEvery},
+		"at the next tick":            {2, 0, 0, UrgentEvery},
+		"also with many apps":         {2, 60, 0, UrgentEvery},
+		"late, if there is no choice": {1, 0, time.Second, reportSmallAfter + ReportEvery},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var backends []mesh.Backend
@@ -75,9 +73,6 @@ func TestWhenAnIdleBackendIsReportedAsBusy(t *testing.T) {
 				backends = append(backends, backend(fmt.Sprint("other", i), "sa", app(fmt.Sprint(i))))
 			}
 			m := newSharingMesh(backends...)
-			if c.hasOlderPOP {
-				m.addPOPOf10()
-			}
 			for i := range c.otherApps {
 				m.routers[0].Pick(Query{App: fmt.Sprint(i)}, nil, m.now, 1).Slot.Release(0)
 			}

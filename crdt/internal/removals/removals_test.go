@@ -18,7 +18,7 @@ var (
 // pop has the record of one row.
 type pop struct {
 	origin crdt.Origin
-	isOld  bool // before 0.8: it neither marks nor corrects
+	isOld  bool // it writes the records that stored files from before 0.8 have: without marks and corrections
 	seq    uint64
 	record crdt.Record
 }
@@ -130,7 +130,7 @@ func TestOrderAndRepetitionDoNotMatter(t *testing.T) {
 	})
 }
 
-func TestRemovalsAtOlderPOPsAreNeverCorrected(t *testing.T) {
+func TestStoredRemovalsWithoutAMarkAreNeverCorrected(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := play(t, "old")
 		r.settle(t)
@@ -152,7 +152,7 @@ func TestAnInsertBeatsAllOlderColumnsOfItsTable(t *testing.T) {
 				written = slices.Delete(written, skipped, skipped+1)
 			}
 			p.write(3, written...)
-			// A new column fails this. POPs of 0.8 must decide alike, so it needs an exception here.
+			// A new column fails this. Stored inserts lack it, so it needs an exception here.
 			if rec, _ := removals.Correct(p.record, p.origin, 4); rec.Live() != (skipped < 0) {
 				t.Errorf("%s after a write of %v: live %v", table, written, rec.Live())
 			}

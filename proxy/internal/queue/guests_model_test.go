@@ -14,11 +14,10 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
-// setOption gives a POP the rows with or without the option regional_queues. One of 1.0 ignores the option, and so sends
-// no notes about it. It takes the same share as a newer POP without the option.
+// setOption gives a POP the rows with or without the option regional_queues.
 func (m *poolMesh) setOption(pop int, isOn bool) {
 	rows := m.rows
-	if isOn && pop < m.pops-m.popsOf10 {
+	if isOn && pop < m.pops-m.popsWithout {
 		service := make([]any, len(mesh.ServiceColumns))
 		service[0] = "web"
 		rows.Services = [][]any{service}

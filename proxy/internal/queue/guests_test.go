@@ -45,11 +45,11 @@ func TestPoolWithRegionalQueuesEqualsTheBestSpill(t *testing.T) {
 func TestPoolKeepsItsLimitWhileSomePOPsLackRegionalQueues(t *testing.T) {
 	seeds := min(poolSeeds(t), 2)
 	for name, change := range map[string]func(*pool){
-		"turned on and off":             func(p *pool) { p.switchEvery = 5 * time.Second },
-		"turned on and off quickly":     func(p *pool) { p.switchEvery = 2200 * time.Millisecond },
-		"the same with six POPs":        func(p *pool) { p.switchEvery, p.pops = 4*time.Second, 6 },
-		"beside a region of 1.0":        func(p *pool) { p.popsOf10 = 1 },
-		"beside 1.0 in the same region": func(p *pool) { p.popsOf10, p.pops = 2, 6 },
+		"turned on and off":           func(p *pool) { p.switchEvery = 5 * time.Second },
+		"turned on and off quickly":   func(p *pool) { p.switchEvery = 2200 * time.Millisecond },
+		"the same with six POPs":      func(p *pool) { p.switchEvery, p.pops = 4*time.Second, 6 },
+		"a region lacks the row":      func(p *pool) { p.popsWithout = 1 },
+		"a part of a region lacks it": func(p *pool) { p.popsWithout, p.pops = 2, 6 },
 	} {
 		p := threeRegions(far, job/2, 1500, 1.1, 0.5, 0.8)
 		p.isRegional, p.queueTimeout = true, 0

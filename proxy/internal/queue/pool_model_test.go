@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -23,18 +24,18 @@ import (
 type pool struct {
 	pops, backends, workers int  // workers of each backend
 	isLimited               bool // the hard limit equals the workers
-	olderPOPs               int  // so many POPs report as 0.9 does
+	hidesWaits              bool // the POPs do not hear of the waiting clients of others, so none yields a slot
 	lastHasNoQueue          bool // the last POP has backend_wait_secs: 0
 	sideApps                int  // further apps, each with three backends without a limit and a light load
 
 	// POPs and backends are dealt out to the regions in turn. With fewer backends than regions, the last regions have none.
 	regions      []float64     // replaces busy: the load of each region's visitors, as a share of the first region's workers
 	apart        time.Duration // the round trip between two regions
-	isUnmeasured bool          // the POPs do not know that round trip, so they send requests on at once, as 1.0 does
+	isUnmeasured bool          // the POPs do not know that round trip, so they send requests on at once
 	queueTimeout time.Duration // 0: 30 s
 	isRegional   bool          // the service has the option regional_queues
 	switchEvery  time.Duration // the option is turned on and off at this interval, at each POP at another moment
-	popsOf10     int           // so many POPs, the last ones, do not know the option
+	popsWithout  int           // so many POPs, the last ones, never get the option
 
 	requests int           // for each seed
 	work     time.Duration // of the shortest request; the longest takes ten times as long
@@ -197,8 +198,9 @@ func (m *poolMesh) send(self int, report route.Report, arrivals []time.Time) {
 		m.result.entries += len(notes)
 	}
 	report.POP, report.Seq = fmt.Sprint("pop-", self), uint64(m.result.reports)
-	if self < m.olderPOPs {
-		report.Notes = notesOf09(report.Notes)
+	if m.hidesWaits {
+		report.Notes = maps.Clone(report.Notes)
+		delete(report.Notes, "wait")
 	}
 	for i, peer := range m.routers {
 		if i == self {
@@ -209,17 +211,8 @@ func (m *poolMesh) send(self int, report route.Report, arrivals []time.Time) {
 		arrivals[i] = time.Now().Add(takes)
 		received := report
 		received.At = arrivals[i].Add(-delay)
-		if i < m.olderPOPs {
-			received.Notes = notesOf09(report.Notes)
-		}
 		time.AfterFunc(takes, func() { peer.Learn(received, time.Now()) })
 	}
-}
-
-// notesOf09 returns what a POP of 0.9 sends and understands of the notes.
-func notesOf09(notes route.Notes) route.Notes {
-	claims := slices.DeleteFunc(slices.Clone(notes["claim"]), func(n route.Note) bool { return n.App == "" })
-	return route.Notes{"ticket": notes["ticket"], "claim": append(claims, route.Note{Text: "1"})}
 }
 
 func scale(d time.Duration, factor float64) time.Duration { return time.Duration(float64(d) * factor) }

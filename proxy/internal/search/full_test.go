@@ -22,7 +22,6 @@ func routerWithPOP(pop string, backends int) *route.Router {
 		}
 	}
 	router := route.NewRouter(route.NewAffinity(0, 0))
-	router.AskPOPs(func(pop string) bool { return pop != "old" })
 	router.Update(mesh.NewSnapshot(mesh.POP{Node: "eu-1", Region: "eu"}, rows, nil), start)
 	return router
 }
@@ -60,18 +59,15 @@ func TestOldCountsRefuseNoClientIfThePOPKnowsBetter(t *testing.T) {
 	for _, c := range []struct {
 		name, pop string
 		kind      search.Kind
-		blind     int64
 		want      bool
 	}{
-		{"another POP", "us-1", search.Connection, 0, true},
-		{"this POP", "eu-1", search.Connection, 0, true},
-		{"this POP, while a process of 0.7 drains", "eu-1", search.Connection, 1, false},
-		{"a POP of 0.7", "old", search.Connection, 0, false},
-		{"no POP", "", search.Connection, 0, false},
-		{"a request", "us-1", search.Request, 0, false},
+		{"another POP", "us-1", search.Connection, true},
+		{"this POP", "eu-1", search.Connection, true},
+		{"a region", "region:us", search.Connection, false},
+		{"no POP", "", search.Connection, false},
+		{"a request", "us-1", search.Request, false},
 	} {
 		router := routerWithPOP(c.pop, 1)
-		router.Slots.Get("b0").LinkSlots().Inherit(0, c.blind)
 		router.Learn(route.Report{POP: "ap-1", Seq: 1, At: start, Whole: true, Counts: map[string]int64{"b0": 20}}, start)
 		if got := firstStep(router, c.kind).Action == search.Connect; got != c.want {
 			t.Errorf("%s: connects: %v, want %v", c.name, got, c.want)
@@ -92,7 +88,7 @@ func TestOwnClientsAndLinksShareTheLimit(t *testing.T) {
 		t.Errorf("explained as %q with %d connections, want full with 2", c.Excluded, c.Connections)
 	}
 	if _, ok := router.AdmitLink("b0", false); !ok || count.Held() != 2 {
-		t.Errorf("a client of 0.7: admitted: %v, and links hold %d slots; want true and 2", ok, count.Held())
+		t.Errorf("a client that cannot be refused: admitted: %v, and links hold %d slots; want true and 2", ok, count.Held())
 	}
 }
 

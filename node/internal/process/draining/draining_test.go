@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
@@ -88,26 +89,31 @@ func TestCounts(t *testing.T) {
 	second.Close()
 }
 
+// A successor of 1.1 takes a report without the key for one that lacks the slots of links.
+func TestEmptyReportHasLinks(t *testing.T) {
+	if body, err := json.Marshal(newMessage()); err != nil || !strings.Contains(string(body), `"links":{}`) {
+		t.Errorf("%s, %v", body, err)
+	}
+}
+
 func TestSlotsOfLinksAreInherited(t *testing.T) {
 	var slots route.Slots
 	p, older := Processes{slots: &slots}, new(process)
 	for _, c := range []struct {
-		report     string
-		held       int64
-		isComplete bool
+		report string
+		held   int64
 	}{
-		{`{"first":true,"last":true,"counts":{"db":1},"links":{"db":3}}`, 3, true},
-		{`{"first":true,"last":true,"counts":{"db":1},"links":{}}`, 0, true},
-		{`{"first":true,"last":true,"counts":{"db":0}}`, 0, false}, // of 0.7
-		{`{"first":true,"last":true}`, 0, true},
+		{`{"first":true,"last":true,"counts":{"db":1},"links":{"db":3}}`, 3},
+		{`{"first":true,"last":true,"counts":{"db":1},"links":{}}`, 0},
+		{`{"first":true,"last":true}`, 0},
 	} {
 		var m message
 		if err := json.Unmarshal([]byte(c.report), &m); err != nil {
 			t.Fatal(err)
 		}
 		p.merge(older, m)
-		if count := slots.Get("db").LinkSlots(); count.Held() != c.held || count.IsComplete() != c.isComplete {
-			t.Errorf("after %s: %d slots, complete: %v", c.report, count.Held(), count.IsComplete())
+		if count := slots.Get("db").LinkSlots(); count.Held() != c.held {
+			t.Errorf("after %s: %d slots", c.report, count.Held())
 		}
 	}
 }

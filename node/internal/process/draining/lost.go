@@ -14,10 +14,10 @@ import (
 // apps, and the list may end with Drained or the result of Except. Its JSON passes between processes of different versions.
 type Lost map[string][]string
 
-// exceptPrefix begins no name of an app, so versions before 0.4 ignore the entry.
+// exceptPrefix begins the result of Except, and no name of an app.
 const exceptPrefix = "\nexcept "
 
-// Drained is an entry of Lost that lets HTTP requests finish. Versions before 0.5 ignore it.
+// Drained is an entry of Lost that lets HTTP requests finish.
 const Drained = "\ndrained"
 
 // IsDrained reports whether a backend has the entry Drained.
@@ -46,7 +46,7 @@ func (p *Processes) SetLost(lost Lost) {
 	p.lost = lost
 }
 
-// answer answers a report. It ignores errors: versions before 0.3 do not read, and the next report is answered too.
+// answer answers a report. It ignores errors, because the next report is answered too.
 func (p *Processes) answer(conn net.Conn, m message) {
 	part := Lost{}
 	p.mu.Lock()

@@ -11,7 +11,7 @@ import (
 )
 
 // A load message has no field for notes. So a note travels as the rate 0 of a region that cannot exist: noteMark, the
-// topic, a space and the text. POPs before 0.3 ignore such a rate and pass it on. Only this file knows that form.
+// topic, a space and the text. Only this file knows that form.
 const noteMark = "\x00"
 
 // encodeRates returns the rates and the notes of a report. They are sorted, so that equal reports give equal messages.

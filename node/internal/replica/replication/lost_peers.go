@@ -21,7 +21,7 @@ import (
 
 const (
 	searchInterval = 15 * time.Second
-	// searchRequest is the body of the call. It is not JSON, so a POP before 0.6 rejects it without a warning.
+	// searchRequest is the body of the call.
 	searchRequest = "search"
 	// strangerRequest is the body if the caller has joined after the other POP was lost. That one cannot have its key.
 	strangerRequest = "search by a new POP"

@@ -3,24 +3,19 @@ package replication
 import (
 	"fmt"
 	"maps"
-	"strings"
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
 )
 
-// besideOlderPOP is the list of a POP whose only peer announces no level.
-func besideOlderPOP() *poplist.List {
-	peers := []poplist.POP{{Name: "older", Alive: true}}
-	return &poplist.List{Self: poplist.POP{Name: "self"}, Peers: peers, Alive: peers}
-}
-
 func TestEndedOrigins(t *testing.T) {
-	ended := crdt.VersionVector{{Node: "self", Epoch: 1}: 1, {Node: "older", Epoch: 1}: 2, {Node: "gone", Epoch: 9}: 3}
-	heads := crdt.VersionVector{{Node: "self", Epoch: 2}: 1, {Node: "older", Epoch: 2}: 1, {Node: "~marker", Epoch: 1}: 1}
+	ended := crdt.VersionVector{{Node: "self", Epoch: 1}: 1, {Node: "peer", Epoch: 1}: 2, {Node: "gone", Epoch: 9}: 3}
+	heads := crdt.VersionVector{{Node: "self", Epoch: 2}: 1, {Node: "peer", Epoch: 2}: 1, {Node: "~marker", Epoch: 1}: 1}
 	heads.Raise(ended)
-	if got := endedOrigins(heads, besideOlderPOP()); !maps.Equal(got, ended) {
+	peers := []poplist.POP{{Name: "peer", Alive: true}}
+	list := &poplist.List{Self: poplist.POP{Name: "self"}, Peers: peers, Alive: peers}
+	if got := endedOrigins(heads, list); !maps.Equal(got, ended) {
 		t.Errorf("%v have ended, want %v", got, ended)
 	}
 }
@@ -37,11 +32,5 @@ func TestWhatIsWorthRetiring(t *testing.T) {
 		if got := new(Replication).isWorthRetiring(ended); got != c.want {
 			t.Errorf("%d POPs with %d epochs each: %v", c.pops, c.epochs, got)
 		}
-	}
-}
-
-func TestOlderPOPPausesRetiring(t *testing.T) {
-	if err := new(Replication).retire(t.Context(), nil, besideOlderPOP()); err == nil || !strings.Contains(err.Error(), "before 0.8 runs on older") {
-		t.Errorf("the obstacle is %v", err)
 	}
 }

@@ -13,12 +13,11 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
-	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
 	"github.com/edgeproxy/edgeproxy/node/internal/traffic/bindings"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
-// network connects POPs whose names are a region and a number, such as eu1. The number 0 marks one of version 1.0.
+// network connects POPs whose names are a region and a number, such as eu1.
 type network struct {
 	t           *testing.T
 	rows        *mesh.Snapshot
@@ -58,13 +57,9 @@ func (n *network) startWith(name string, table *affinitykey.Table) *pop {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.pops = append(n.pops, p)
-	if !p.isOld() {
-		go p.Run(n.t.Context())
-	}
+	go p.Run(n.t.Context())
 	return p
 }
-
-func (p *pop) isOld() bool { return p.name[2:] == "0" }
 
 func (p *pop) setStreams(since time.Time) { p.change(func() { p.since = since }) }
 
@@ -79,10 +74,8 @@ func (p *pop) POPs() *poplist.List {
 	defer p.mu.Unlock()
 	list := &poplist.List{Self: poplist.POP{Name: p.name, Region: geo.Region(p.name[:2])}}
 	for _, other := range p.pops {
-		level := map[bool]string{false: "5", true: "4"}[other.isOld()]
 		if other != p {
-			list.Peers = append(list.Peers, poplist.POP{Name: other.name, Region: geo.Region(other.name[:2]), Alive: !other.seemsDead,
-				Tags: map[string]string{poptags.Level: level}})
+			list.Peers = append(list.Peers, poplist.POP{Name: other.name, Region: geo.Region(other.name[:2]), Alive: !other.seemsDead})
 		}
 	}
 	slices.SortFunc(list.Peers, func(a, b poplist.POP) int { return strings.Compare(a.Name, b.Name) })
@@ -172,7 +165,7 @@ func TestPOPsThatStartTogetherDoNotWaitForEachOther(t *testing.T) {
 func TestPOPsAgreeAtOnceAndAfterAPartition(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		n := newNetwork(t, "address", 16)
-		eu, us, _ := n.start("eu1"), n.start("us1"), n.start("ap0")
+		eu, us := n.start("eu1"), n.start("us1")
 		time.Sleep(time.Minute)
 		eu.table.Bind(room(0), "", "web-1", time.Now())
 		if time.Sleep(time.Millisecond); us.table.Get(room(0), time.Now()) != "web-1" {
@@ -190,8 +183,8 @@ func TestPOPsAgreeAtOnceAndAfterAPartition(t *testing.T) {
 			t.Error("the two sides differ")
 		}
 		settled := n.messagesAt("eu1")
-		if time.Sleep(time.Minute); n.messagesAt("eu1") != settled || n.messagesAt("ap0") != 0 {
-			t.Error("a quiet mesh sends messages, or a POP of 1.0 gets some")
+		if time.Sleep(time.Minute); n.messagesAt("eu1") != settled {
+			t.Error("a quiet mesh sends messages")
 		}
 	})
 }

@@ -103,7 +103,7 @@ func put(tx *sqlite.Tx, id string, rule mesh.ClientRule, columns map[string]any)
 	replaced := temporaryPrefix + id
 	switch {
 	case rule.Until.IsZero():
-	case invalid != nil || !old.Until.IsZero(): // none, or one with an end that a POP before 0.3 wrote
+	case invalid != nil || !old.Until.IsZero(): // none, or a stored row from before 0.3, which can have an end
 		replaced = id
 	case old.Allow == rule.Allow:
 		_, err := tx.Delete(sqlite.ClientRules, replaced)

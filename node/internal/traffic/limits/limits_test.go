@@ -49,11 +49,8 @@ func (p *peers) expect(t *testing.T, during time.Duration, want ...string) {
 func TestNewsGoToAllAndRepetitionsToTwo(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		others := &peers{paths: map[string]poplist.Path{}, to: map[string]bool{}}
-		for _, name := range []string{"a", "b", "d", "far", "old", "z"} {
-			p := poplist.POP{Name: name, Alive: true, Tags: map[string]string{}}
-			if name != "old" {
-				poplist.AddAbilities(p.Tags, poplist.Own)
-			}
+		for _, name := range []string{"a", "b", "d", "far", "z"} {
+			p := poplist.POP{Name: name, Alive: true}
 			if others.list.Alive = append(others.list.Alive, p); name != "far" {
 				others.paths[name] = poplist.Path{}
 			}

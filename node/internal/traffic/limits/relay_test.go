@@ -49,13 +49,12 @@ func (p *ringPOP) Send(peer, _ string, body []byte) {
 	})
 }
 
-// newRing starts the POPs. The POP with the number silent takes reports and passes none on, as one of 0.7.
+// newRing starts the POPs. The POP with the number silent takes reports and passes none on.
 func newRing(t *testing.T, snap *mesh.Snapshot, isLarge bool, silent int) *ring {
 	r := &ring{t: t, pops: map[string]*ringPOP{}}
 	name := func(i int) string { return fmt.Sprintf("p%02d", (i+ringSize)%ringSize) }
 	for i := range ringSize {
-		member := poplist.POP{Name: name(i), Alive: true, Tags: map[string]string{}}
-		poplist.AddLevel(member.Tags)
+		member := poplist.POP{Name: name(i), Alive: true}
 		r.list.Alive = append(r.list.Alive, member)
 		path := poplist.Path{IsNeighbour: isLarge && i != silent}
 		p := &ringPOP{ring: r, table: ratelimit.NewTable(time.Now()), paths: map[string]poplist.Path{name(i - 1): path, name(i + 1): path}}
@@ -94,7 +93,7 @@ func TestBanAndLiftAreRelayed(t *testing.T) {
 	for name, c := range map[string]struct {
 		isLarge      bool
 		silent, want int
-	}{"large mesh": {true, -1, ringSize}, "around an older POP": {true, 2, ringSize}, "not in a small mesh": {false, -1, 3}} {
+	}{"large mesh": {true, -1, ringSize}, "around a silent POP": {true, 2, ringSize}, "not in a small mesh": {false, -1, 3}} {
 		t.Run(name, func(t *testing.T) {
 			virtualtime.Test(t, func(t *testing.T) {
 				time.Sleep(ticks.Until(10 * time.Second)) // so that no POP repeats its bans during the test

@@ -49,7 +49,7 @@ func (l *Listeners) certificateFault(snap *mesh.Snapshot, s mesh.Service, addr s
 }
 
 // orderState returns why a service whose certificate is ordered has none for some names. The warning about the
-// order has its reason. POPs before 0.9 decide by the ends of these texts.
+// order has its reason.
 func orderState(snap *mesh.Snapshot, s mesh.Service, missing []string) (mesh.FaultKind, string) {
 	if OrderedNames(s.SNI) == 0 {
 		return mesh.FaultNoCertificate, "cannot order a certificate for *: give the host names in sni"

@@ -34,14 +34,3 @@ func Listen(ctx context.Context, cfg *config.Config, key, addr string, required 
 	log.Warn().Str("setting", key).Str("wanted", addr).Stringer("addr", ln.Addr()).Msg("default port is taken, listening on a free port")
 	return ln, nil
 }
-
-type freePortsKey struct{}
-
-// WithFreePorts returns a context that sets Config.FreePorts for the POP that runs with it. The lab
-// uses it in the place of a field of node.Options, which would have to be kept for ever.
-func WithFreePorts(ctx context.Context) context.Context {
-	return context.WithValue(ctx, freePortsKey{}, true)
-}
-
-// WantsFreePorts reports whether ctx is from WithFreePorts.
-func WantsFreePorts(ctx context.Context) bool { return ctx.Value(freePortsKey{}) != nil }

@@ -8,16 +8,12 @@ import (
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
-	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
 )
 
 func TestPeersToKeepOpen(t *testing.T) {
 	list := &poplist.List{Self: poplist.POP{Name: "self", Position: geo.Position{Lat: 1}.Vector()}}
-	for i := 11; i >= 1; i-- { // 1 is the nearest, and 2 is of an older version
-		p := poplist.POP{Name: fmt.Sprint(i), Position: geo.Position{Lat: 1, Lon: float64(i)}.Vector(), Tags: map[string]string{poptags.Tunnel: "1"}}
-		if i != 2 {
-			poplist.AddAbilities(p.Tags, poplist.Own)
-		}
+	for i := 11; i >= 1; i-- { // 1 is the nearest
+		p := poplist.POP{Name: fmt.Sprint(i), Position: geo.Position{Lat: 1, Lon: float64(i)}.Vector()}
 		list.Alive = append(list.Alive, p)
 	}
 	for _, test := range []struct {
@@ -27,8 +23,8 @@ func TestPeersToKeepOpen(t *testing.T) {
 	}{
 		{"", false, "", ""},
 		{"2 5 10 11 gone", false, "2 5 10", "2 5 10"},
-		{"self 11", true, "1 3 4 5 6 7 8 9 11", "11"},
-		{"self", false, "1 3 4 5 6 7 8 9 10 11", ""},
+		{"self 11", true, "1 2 3 4 5 6 7 8 11", "11"},
+		{"self", false, "1 2 3 4 5 6 7 8 9 10 11", ""},
 	} {
 		snap := &mesh.Snapshot{Self: mesh.POP{Node: "self"}}
 		for at := range strings.FieldsSeq(test.backendsAt) {

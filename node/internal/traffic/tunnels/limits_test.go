@@ -27,7 +27,7 @@ func TestChecksAndHTTPTakeNoSlot(t *testing.T) {
 		name, id            string
 		speaksHTTP, isTaken bool
 	}{
-		{"client of 0.7", "ours", false, true},
+		{"connection to a TCP app", "ours", false, true},
 		{"check", checkPrefix + "ours", false, false},
 		{"HTTP", "ours", true, false},
 	} {
@@ -53,7 +53,7 @@ func TestClientWaitsForAClosingConnection(t *testing.T) {
 			links := withOneSlot(false)
 			count := links.router.Slots.Get("ours").LinkSlots()
 			if c.isInherited {
-				count.Inherit(1, 0)
+				count.Inherit(1)
 			} else {
 				count.Take()
 			}
@@ -86,13 +86,3 @@ type listedPOPs struct {
 }
 
 func (m *listedPOPs) POPs() *poplist.List { return &m.list }
-
-func TestUnlistedPOPIsAskedButNotReliedOn(t *testing.T) {
-	released := poplist.POP{Name: "released", Tags: map[string]string{string(poplist.Tunnels): "1"}}
-	links := &Tunnels{mesh: &listedPOPs{list: poplist.List{Peers: []poplist.POP{released}}}}
-	for pop, want := range map[string]bool{"released": false, "unlisted": true} {
-		if isAsked, isReliedOn := links.MayAnswerFull(pop), links.AnswersFull(pop); isAsked != want || isReliedOn {
-			t.Errorf("%s: asked: %v, relied on: %v; want %v and false", pop, isAsked, isReliedOn, want)
-		}
-	}
-}

@@ -17,21 +17,18 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
-	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/edgeproxy/edgeproxy/tunnel"
 	"github.com/rs/zerolog"
 )
 
-// listOf returns a list for words such as "eu1 eu2=stopping us1=0.8". A name is a region and a digit.
+// listOf returns a list for words such as "eu1 eu2=stopping us1". A name is a region and a digit.
 func listOf(words string) *poplist.List {
 	list := new(poplist.List)
 	for word := range strings.FieldsSeq(words) {
 		name, state, _ := strings.Cut(word, "=")
-		p := poplist.POP{Name: name, Region: geo.Region(name[:len(name)-1]), State: frontdoor.Ready, Tags: map[string]string{poptags.Tunnel: "1"}}
-		if poplist.AddLevel(p.Tags); state == "0.8" {
-			p.Tags[poptags.Level] = "2"
-		} else if state != "" {
+		p := poplist.POP{Name: name, Region: geo.Region(name[:len(name)-1]), State: frontdoor.Ready}
+		if state != "" {
 			p.State = frontdoor.State(state)
 		}
 		list.Alive = append(list.Alive, p)
@@ -42,7 +39,7 @@ func listOf(words string) *poplist.List {
 func TestOrderOfCarriers(t *testing.T) {
 	var c carriers
 	for _, step := range []struct{ pops, demoted, want string }{
-		{"eu1=0.8 eu-fra1 us1", "", ""},
+		{"eu-fra1 us1", "", ""},
 		{"eu2", "", "eu2"},
 		{"eu1 eu2", "", "eu2 eu1"},
 		{"eu1 eu2 eu3", "", "eu2 eu1 eu3"},

@@ -1,0 +1,18 @@
+// Package dialertest has connections in memory for the tests that give a dialer.Dialer a fake network.
+package dialertest
+
+import (
+	"errors"
+	"net"
+)
+
+// Pipe is net.Pipe with a near end that implements dialer.Conn. It can be neither half-closed nor reset.
+func Pipe() (near, far net.Conn) {
+	near, far = net.Pipe()
+	return pipeConn{near}, far
+}
+
+type pipeConn struct{ net.Conn }
+
+func (pipeConn) CloseWrite() error   { return errors.ErrUnsupported }
+func (pipeConn) SetLinger(int) error { return errors.ErrUnsupported }
