@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -40,7 +41,7 @@ func (p scriptedPOP) DialEarly(ctx context.Context, pop, backend string, first [
 	if string(first) != p.first || string(got) != p.more || (more != nil) != (p.more != "") {
 		p.t.Errorf("%s was sent %q to repeat and %q once", backend, first, got)
 	}
-	switch backend {
+	switch strings.TrimPrefix(backend, dialer.SlotPrefix) {
 	case "refuses":
 		return nil, errors.New("refused")
 	case "silent":

@@ -183,18 +183,25 @@ type redirector struct{ admits bool }
 func (h redirector) ServeHTTP(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "handler") }
 func (h redirector) AdmitsDenied() bool                               { return h.admits }
 
+// openChallenge has a challenge of type http-01 with the token "open".
+type openChallenge struct{ onlyCert }
+
+func (openChallenge) HTTPChallenges() []mesh.Challenge {
+	return []mesh.Challenge{{Name: "web.example", Token: "open", Proof: "the proof"}}
+}
+
 func TestPlainPortServesOnlyServicesThatSaySo(t *testing.T) {
 	served := site("web")
 	served.ServePlain, served.SNI = true, []string{"*.example"}
 	other := webBackend(t, "b", saying("shop"))
 	other.app = "shop"
-	r := startSites(t, setup{targets: []target{webBackend(t, "a", describing), other}})
+	r := startSites(t, setup{Config: Config{Certificates: openChallenge{}}, targets: []target{webBackend(t, "a", describing), other}})
 	r.server.SetHandler(r.port, redirector{admits: true}, served, site("shop"), passthrough("db", "db.example"))
 	get := func(path, host string) answer {
 		return sendRaw(t, r.addr, "GET "+path+" HTTP/1.1\nX-Forwarded-Proto: https\nHost: "+host+"\n\n")
 	}
 	get("/", "web.example").expect(t, 200, "X-Forwarded-Proto: http\r")
-	get("/.well-known/acme-challenge/token", "web.example").expect(t, 200, "handler")
+	get("/.well-known/acme-challenge/token", "web.example").expect(t, 200, "X-Forwarded-Proto: http\r") // the app may order certificates
 	for _, host := range []string{"shop.example", "db.example", "other.test"} {
 		get("/", host).expect(t, 200, "handler")
 	}
@@ -202,7 +209,7 @@ func TestPlainPortServesOnlyServicesThatSaySo(t *testing.T) {
 	get("/", "shop.example").expect(t, 200, "shop") // a redirect would loop, since the client has used HTTPS
 
 	r.Configure(Settings{Guard: guard.Rules{Deny: loopback}})
-	get("/.well-known/acme-challenge/token", "web.example").expect(t, 200, "handler")
+	get("/.well-known/acme-challenge/open", "web.example").expect(t, 200, "the proof")
 	get("/", "web.example").expect(t, 403, "")
 }
 
