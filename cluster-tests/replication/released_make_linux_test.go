@@ -7,26 +7,25 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 var newRelease = flag.String("release", "", "NAME=COMMIT: TestMakeRelease writes testdata/released/NAME with the program of that commit")
-
-// releaseTime is the time on the clocks of the POPs that write a release. It is
-// long before any machine opens their files, because a record from the future would
-// be quarantined.
-var releaseTime = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 
 // rowsQuery prints a SELECT for each table whose rows the POPs keep. It finds the
 // tables that later versions add. It leaves out what a POP rewrites as soon as it runs: its own
@@ -58,7 +57,7 @@ func TestMakeRelease(t *testing.T) {
 	if err := os.MkdirAll(r.dir, 0o755); err != nil {
 		t.Fatal(err)
 	}
-	m := planReleased(t, harness.AllowLoopback, fmt.Sprintf("CLUSTERTESTS_SKEW=%s", time.Until(releaseTime)))
+	m := planReleased(t, harness.AllowLoopback, clockAt(releaseTime), "EDGEPROXY_APP=shop", "EDGEPROXY_TRUSTED_FORWARDERS=127.0.0.0/8")
 	killed, stopped := m.POPs[0], m.POPs[1]
 	killed.Program = harness.BuildCommit(t, commit)
 	stopped.Program = killed.Program
@@ -66,19 +65,21 @@ func TestMakeRelease(t *testing.T) {
 	m.Start(t)
 	orderCertificate(t, m, "lasting", 30*365*24*time.Hour)
 	orderCertificate(t, m, "expired", time.Minute) // the clocks of these POPs say that it is not due
+	fillShop(t, m)
+	r.visitShop(t, stopped) // before a rule denies the client
 	r.fillAccess(t, killed)
 	fillSite(t, killed)
+	fillRemoval(t, m)
 	fillRelease(t, m)
+	r.writeCopies(t, killed)
 
 	harness.StopAll(t, stopped)
 	r.pack(t, "stopped", stopped)
+	for _, kind := range []string{"requests", "traffic", "visits"} {
+		harness.Overwrite(t, filepath.Join(r.dir, kind+".bin"), readFile(t, stopped.DB+"."+kind))
+	}
 	killed.SQL(t, "DELETE FROM backends WHERE id = 'deleted'")
-	harness.Eventually(t, harness.WaitTimeout, func() error {
-		if killed.CheckNoTombstones() == nil {
-			return fmt.Errorf("%s has not recorded the delete", killed.Node)
-		}
-		return nil
-	})
+	harness.WaitForResult(t, "SELECT count(*) FROM crdt_rows WHERE dead AND substr(pk, 3) = CAST('deleted' AS BLOB)", "1", killed)
 	killed.Kill(t)
 	r.pack(t, "killed", killed)
 
@@ -148,6 +149,77 @@ func fillSite(t *testing.T, p *harness.POP) {
 	p.MustRun(t, "cache", "purge", "site", "--prefix", "/old")
 }
 
+// fillShop adds the site of the default listeners. Its app hangs up on /checkout.
+func fillShop(t *testing.T, m *harness.Mesh) {
+	t.Helper()
+	const addr = "127.0.86.1:8090" // nothing listens there when the files are opened
+	ln, err := net.Listen("tcp", addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	app := &httptest.Server{Listener: ln, Config: &http.Server{Handler: new(harness.Shop)}}
+	app.Start()
+	t.Cleanup(app.Close)
+	p := m.POPs[0]
+	for _, name := range []string{"shop", "shop-next"} {
+		p.MustRun(t, "backend", "add", name+"-1", "--app", name, "--region", "us", "--addr", addr)
+	}
+	p.MustRun(t, "service", "add", "shop", "--http", "--mode", "tcp", "--hard", "8", "--regional-queues", "--affinity-key", "header:X-Room",
+		"--affinity-ttl", "600", "--to", "shop=100,shop-next=0", "--match", "shop-next if method POST", "--wait", "30s")
+}
+
+// visitShop sends requests to a POP, and writes to the release what the POP answers about them.
+func (r release) visitShop(t *testing.T, p *harness.POP) {
+	t.Helper()
+	v := harness.NewVisitor(t, p.Listen, false)
+	for i := range 30 {
+		v.Expect(t, fmt.Sprint("http://shop.example.com/products/", i%3), "", "200")
+	}
+	v.Expect(t, "http://shop.example.com/checkout/basket", "", "502")
+	harness.PostTo(t, p, "/checkout/pay")
+	for file, query := range map[string]string{"requests.json": "failed=true", "traffic.json": "by=day&app=shop"} {
+		var answer string
+		p.WaitFor(t, func() error { // a request is recorded after its response
+			answer = p.MustRequest(t, "GET", "/api/v1/requests?pop="+p.Node+"&"+query, "").Body
+			if !regexp.MustCompile(`"total": ?(2|32),`).MatchString(answer) {
+				return fmt.Errorf("%s: want 2 failed requests of 32: %s", query, answer)
+			}
+			return nil
+		})
+		harness.Overwrite(t, filepath.Join(r.dir, file), []byte(answer))
+	}
+}
+
+// fillRemoval removes a backend, and waits until the POPs keep its tombstone although both have confirmed it.
+func fillRemoval(t *testing.T, m *harness.Mesh) {
+	t.Helper()
+	m.POPs[0].MustRun(t, "backend", "add", "removed", "--app", "myapp", "--region", "eu", "--addr", "127.0.86.1:9")
+	m.POPs[0].MustRun(t, "backend", "remove", "removed")
+	for _, p := range m.POPs {
+		harness.Eventually(t, 3*time.Minute, func() error {
+			st, err := harness.GetJSON[api.Status](p, "status")
+			if err == nil && st.Records.KeptTombstones == 0 {
+				err = fmt.Errorf("%s keeps no tombstone yet", p.Node)
+			}
+			return err
+		})
+	}
+}
+
+// writeCopies writes a backup and both forms of the export to the release.
+func (r release) writeCopies(t *testing.T, p *harness.POP) {
+	t.Helper()
+	var packed bytes.Buffer
+	zipped := gzip.NewWriter(&packed)
+	_, err := io.WriteString(zipped, p.MustRun(t, "backup", "-"))
+	if err := errors.Join(err, zipped.Close()); err != nil {
+		t.Fatal(err)
+	}
+	harness.Overwrite(t, filepath.Join(r.dir, "backup.db.gz"), packed.Bytes())
+	harness.Overwrite(t, filepath.Join(r.dir, "export.yaml"), []byte(p.MustRun(t, "export")))
+	harness.Overwrite(t, filepath.Join(r.dir, "export-short.yaml"), []byte(p.MustRun(t, "export", "--short")))
+}
+
 // fillRelease puts rows into every table, in every way there is: by SQL, by the
 // API, by commands, and by records of a newer POP.
 func fillRelease(t *testing.T, m *harness.Mesh) {
@@ -157,11 +229,11 @@ func fillRelease(t *testing.T, m *harness.Mesh) {
 	first.SQL(t, harness.InsertSQL(harness.BackendRow("static", "sa", addr), harness.BackendRow("deleted", "us", addr))+`
 		INSERT INTO backend_options VALUES ('static', 'BR', 1, 'off', 'v2');
 		INSERT INTO services VALUES ('myapp', 'off', 50, 10, 20, NULL, 'tcp', NULL, NULL, 600, 'v1', 1500, 900, 1000);
-		INSERT INTO services (app, listen, mode, sni, alpn) VALUES ('listens-nowhere', ':443', 'tcp', 'www.example.com', 'h2');
 		INSERT INTO backend_pops VALUES ('static', 'newer');
 		INSERT INTO dns_records VALUES ('note', 'www', 'TXT', 'released');
 		INSERT INTO ephemeral_pops (node) VALUES ('newer');
-		INSERT INTO pop_maintenance (pop) VALUES ('newer');`)
+		INSERT INTO pop_maintenance (pop) VALUES ('newer');
+		`+addFaultyService)
 	first.MustRun(t, "service", "set", "myapp", "--end-connections", "down")
 	first.MustRun(t, "service", "add", "hidden", "--private")                               // a row of the table options
 	first.MustRun(t, "backend", "add", "undone", "--region", "eu", "--addr", addr.String()) // TestReleased takes this back
@@ -211,10 +283,8 @@ func (r release) pack(t *testing.T, name string, p *harness.POP) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		body, err := os.ReadFile(path)
-		if err == nil {
-			err = files.WriteHeader(&tar.Header{Name: filepath.Base(path), Mode: int64(info.Mode().Perm()), Size: int64(len(body))})
-		}
+		body := readFile(t, path)
+		err = files.WriteHeader(&tar.Header{Name: filepath.Base(path), Mode: int64(info.Mode().Perm()), Size: int64(len(body))})
 		if err == nil {
 			_, err = files.Write(body)
 		}

@@ -8,6 +8,7 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"os"
@@ -27,6 +28,14 @@ import (
 // releasesDir has one directory for each released format; its README describes the files.
 const releasesDir = "../testdata/released"
 
+// releaseTime is the time on the clocks of the POPs that write a release. It is
+// long before any machine opens their files, because a record from the future would
+// be quarantined.
+var releaseTime = time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+
+// clockAt returns the variable that sets the mesh time of a POP to about this time.
+func clockAt(now time.Time) string { return fmt.Sprintf("CLUSTERTESTS_SKEW=%s", time.Until(now)) }
+
 // planReleased returns two POPs that are not started, with the settings for writing a
 // release and for opening its files.
 func planReleased(t *testing.T, more ...string) *harness.Mesh {
@@ -43,30 +52,61 @@ func planReleased(t *testing.T, more ...string) *harness.Mesh {
 // quarantinedRow is the row whose record waits in the quarantine of a released POP.
 const quarantinedRow = "backends/of-2262"
 
+// addFaultyService adds a service that each release has. Only SQL can add it: apply accepts it if it exists, but not as new.
+const addFaultyService = "INSERT INTO services (app, listen, mode, sni, alpn) VALUES ('listens-nowhere', ':443', 'tcp', 'www.example.com', 'h2');"
+
 // release is one directory of testdata/released.
 type release struct{ dir string }
+
+// forEachRelease runs a subtest for each release that has this file.
+func forEachRelease(t *testing.T, file string, test func(*testing.T, release)) {
+	t.Helper()
+	paths, err := filepath.Glob(filepath.Join(releasesDir, "*", file))
+	if err != nil || len(paths) == 0 {
+		t.Fatalf("no release in %s has %s: %v", releasesDir, file, err)
+	}
+	for _, path := range paths {
+		r := release{filepath.Dir(path)}
+		t.Run(filepath.Base(r.dir), func(t *testing.T) { test(t, r) })
+	}
+}
+
+func readFile(t testing.TB, path string) []byte {
+	t.Helper()
+	body, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return body
+}
 
 // text returns a file of the release.
 func (r release) text(t testing.TB, name string) string {
 	t.Helper()
-	body, err := os.ReadFile(filepath.Join(r.dir, name))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(body)
+	return string(readFile(t, filepath.Join(r.dir, name)))
 }
 
-// unpack writes the files of a released POP, with their modes, to where p has its own.
-func (r release) unpack(t testing.TB, name string, p *harness.POP) {
+// unzip returns the content of a compressed file of the release.
+func (r release) unzip(t testing.TB, name string) []byte {
 	t.Helper()
-	unzipped, err := gzip.NewReader(strings.NewReader(r.text(t, name+".tar.gz")))
+	unzipped, err := gzip.NewReader(strings.NewReader(r.text(t, name)))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for files := tar.NewReader(unzipped); ; {
+	body, err := io.ReadAll(unzipped)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return body
+}
+
+// unpack writes the files of a released POP, with their modes, to dir. It returns the path of the database.
+func (r release) unpack(t testing.TB, name, dir string) (db string) {
+	t.Helper()
+	for files := tar.NewReader(bytes.NewReader(r.unzip(t, name+".tar.gz"))); ; {
 		file, err := files.Next()
 		if errors.Is(err, io.EOF) {
-			return
+			return filepath.Join(dir, "routing.db")
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -75,7 +115,7 @@ func (r release) unpack(t testing.TB, name string, p *harness.POP) {
 		if _, err := io.Copy(&body, files); err != nil {
 			t.Fatal(err)
 		}
-		path := filepath.Join(p.Dir, filepath.Base(file.Name))
+		path := filepath.Join(dir, filepath.Base(file.Name))
 		if err := errors.Join(os.WriteFile(path, body.Bytes(), 0o600), os.Chmod(path, file.FileInfo().Mode())); err != nil {
 			t.Fatal(err)
 		}
@@ -88,14 +128,7 @@ func (r release) unpack(t testing.TB, name string, p *harness.POP) {
 // there, too. The files keep their format.
 func TestReleased(t *testing.T) {
 	needs.Declare(t, needs.Time)
-	dirs, err := filepath.Glob(releasesDir + "/*/rows.sql")
-	if err != nil || len(dirs) == 0 {
-		t.Fatalf("no releases in %s: %v", releasesDir, err)
-	}
-	for _, file := range dirs {
-		r := release{filepath.Dir(file)}
-		t.Run(filepath.Base(r.dir), func(t *testing.T) { testReleased(t, r) })
-	}
+	forEachRelease(t, "rows.sql", testReleased)
 }
 
 func testReleased(t *testing.T, r release) {
@@ -107,7 +140,7 @@ func testReleased(t *testing.T, r release) {
 		p.SetEnv("EDGEPROXY_CLUSTER_KEY", strings.TrimSpace(r.text(t, "cluster.key")))
 		p.Token = harness.NewKey()
 		p.SetEnv("EDGEPROXY_API_TOKEN", p.Token)
-		r.unpack(t, name, p)
+		r.unpack(t, name, p.Dir)
 	}
 	harness.StartAll(t, m.POPs...)
 	r.checkData(t, "killed", killed)
@@ -154,6 +187,7 @@ func (r release) checkData(t *testing.T, name string, p *harness.POP) {
 	for _, line := range missingLines(got, want) {
 		t.Errorf("the POP that was %s has instead, or besides: %s", name, line)
 	}
+	expectAllRows(t, r.unpack(t, name, t.TempDir()), p.DB, changedByStart)
 	if t.Failed() {
 		return
 	}
@@ -236,6 +270,23 @@ func checkReleasedHistory(t *testing.T, p *harness.POP) {
 	}
 	p.MustRun(t, "undo", change, "--yes")
 	harness.WaitForResult(t, "SELECT count(*) FROM backends WHERE id = 'undone'", "0", p)
+}
+
+// TestReleasedRemovalIsRemembered: a day after a removal in 1.1, a first file does not bring the row back.
+func TestReleasedRemovalIsRemembered(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	r := release{filepath.Join(releasesDir, "v11")}
+	m := planReleased(t, clockAt(releaseTime.Add(24*time.Hour)))
+	upgraded, fresh := m.POPs[0], m.POPs[1]
+	r.unpack(t, "stopped", upgraded.Dir)
+	upgraded.SetEnv("EDGEPROXY_CLUSTER_KEY", strings.TrimSpace(r.text(t, "cluster.key")))
+	upgraded.Start(t)
+	fresh.SetEnv("EDGEPROXY_CLUSTER_KEY", strings.TrimSpace(upgraded.MustRun(t, "keys", "show")))
+	nowhere := harness.RefusingAddr(t)
+	fresh.Seed(t, harness.BackendRow("removed", "eu", nowhere), harness.BackendRow("added", "eu", nowhere))
+	fresh.Start(t)
+	harness.WaitForResult(t, "SELECT id FROM backends WHERE id IN ('added', 'removed')", "added", m.POPs...)
+	harness.WaitForWarning(t, fresh, true, "backend removed was removed")
 }
 
 // missingLines returns the lines of a that b lacks.

@@ -157,27 +157,21 @@ func TestRequestsThatCannotBeStored(t *testing.T) {
 	harness.WaitForWarning(t, p, true, "cannot update its files of requests and traffic")
 }
 
-// TestReleasedPOPAndRequests: an older POP is named, and stored requests outlast a rollback.
-func TestReleasedPOPAndRequests(t *testing.T) {
+// TestRequestsOutlastARollback: the last release finds a request that this one has stored, and the reverse. A POP that
+// does not answer is named.
+func TestRequestsOutlastARollback(t *testing.T) {
 	needs.Declare(t, needs.Time)
 	s := harness.PlanShop(t, 2)
-	today, old := s.POPs[0], s.POPs[1]
-	old.Program = harness.BuildCommit(t, "a55a30d8")
+	p, other := s.POPs[0], s.POPs[1]
 	s.Open(t)
-	id := harness.PostTo(t, today, "/checkout")
-	waitForOutput(t, today, "requests --failed", id[:8], "POP "+old.Node+" cannot answer")
-	waitForOutput(t, today, "requests --api "+old.APIAddr(), "before 0.4, which remembers no requests")
-	expectRefusal(t, today, "service set web --access-log", "not supported by POP "+old.Node)
-	expectRefusal(t, today, "token add developer --role requests", "not supported by POP "+old.Node)
-	today.MustRun(t, "service", "set", "web", "--access-log", "--force")
-	harness.CheckReplication(t, "mixed", s.POPs...)
-	harness.NewVisitor(t, old.Listen, false).Expect(t, "http://www.example.com/", "", "200")
-
-	for _, program := range []string{old.Program, ""} {
-		today.Stop(t)
-		today.Program = program
-		today.Start(t)
+	var id string
+	for _, program := range []string{harness.BuildCommit(t, harness.LastRelease), harness.Binary} {
+		id = harness.PostTo(t, p, "/checkout")
+		p.Stop(t)
+		p.Program = program
+		p.Start(t)
+		waitForOutput(t, other, "requests "+id, "/checkout", "502")
 	}
-	old.Stop(t)
-	waitForOutput(t, today, "requests "+id, "/checkout", "no answer from POP "+old.Node)
+	other.Stop(t)
+	waitForOutput(t, p, "requests "+id, "/checkout", "no answer from POP "+other.Node)
 }
