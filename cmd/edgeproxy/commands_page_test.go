@@ -50,7 +50,7 @@ With ~--wait DURATION~, a command exits with 1 if the wait takes longer. Command
 To turn off an option that takes no value, add ~=false~, as in ~--cache=false~. A flag with a plural value, such as ~NAMES~, takes commas.
 
 ~ls~ means ~list~, and ~rm~ means ~remove~ or ~forget~. Plurals work too, and a plural alone lists: ~edgeproxy backends~.
-To start, stop, restart or reload the package's POP, use
+~members~, ~leave~ and ~upgrade~ also work without ~pop~ before them. To start, stop, restart or reload the package's POP, use
 ~systemctl~; for its log, ~journalctl -u edgeproxy~.
 
 ~edgeproxy COMMAND --help=all~ adds examples and details. This page is generated from it: ~go test ./cmd/edgeproxy -run TestCommandsPage -update~.

@@ -45,10 +45,10 @@ func TestHelpFitsItsWidth(t *testing.T) {
 	})
 }
 
-func TestHelpTeachesNoOldNames(t *testing.T) {
+func TestHelpTeachesNoShortForms(t *testing.T) {
 	old := regexp.MustCompile(`edgeproxy\s+(members|leave|upgrade)\b`)
 	commands(func(cmd *cobra.Command) {
-		if name := old.FindString(cmd.Long + cmd.Example + cmd.Flags().FlagUsages()); name != "" && !cmd.Hidden {
+		if name := old.FindString(cmd.Long + cmd.Example + cmd.Flags().FlagUsages()); name != "" {
 			t.Errorf("the help of %s teaches %q", cmd.CommandPath(), name)
 		}
 	})

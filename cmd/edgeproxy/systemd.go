@@ -12,22 +12,19 @@ import (
 // secondPOPDelay is the time that a person gets to cancel the start of a second POP.
 const secondPOPDelay = 5 * time.Second
 
-// newHints returns hidden commands for tasks that systemd or a subcommand of pop does. Each fails with the line to run.
-func newHints() (all []*cobra.Command) {
+// newSystemdHints returns hidden commands for tasks that systemd does. Each fails with the line to run.
+func newSystemdHints() (all []*cobra.Command) {
 	for name, hint := range map[string]string{
 		"start":   "systemd starts the POP: sudo systemctl start edgeproxy\non a new machine, use \"edgeproxy init\" or \"edgeproxy join\"",
 		"stop":    "systemd stops the POP: sudo systemctl stop edgeproxy\nto send its clients to other POPs first: sudo edgeproxy pop drain NAME --for 1h",
 		"restart": "systemd restarts the POP: sudo systemctl restart edgeproxy\nto keep open connections: sudo edgeproxy pop upgrade",
 		"reload":  "systemd reloads the POP's settings: sudo systemctl reload edgeproxy\nchanges of backends and services need no reload",
 		"logs":    "systemd keeps the POP's log: sudo journalctl -u edgeproxy -f\nfor changes of backends and services: sudo edgeproxy history",
-		"members": "the commands are \"edgeproxy pop members\" and \"edgeproxy pop forget\"",
-		"leave":   "the command is \"edgeproxy pop leave\"",
-		"upgrade": "the command is \"edgeproxy pop upgrade\"",
 	} {
 		all = append(all, &cobra.Command{
 			Use:                name,
 			Hidden:             true,
-			Short:              "Show the command to use instead of this one",
+			Short:              "Show the systemd command to use instead of this one",
 			Long:               hint,
 			Example:            "  edgeproxy " + name,
 			Args:               cobra.ArbitraryArgs,

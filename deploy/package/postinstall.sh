@@ -15,6 +15,7 @@ main_pid() { systemctl show --property=MainPID --value edgeproxy; }
 # hand_over asks the running POP to pass its sockets to the new version, and says what came of it.
 hand_over() {
 	old=$(main_pid)
+	began=$(date +%s)
 	systemctl kill --signal=USR2 --kill-who=main edgeproxy
 	for _ in $(seq 100); do
 		new=$(main_pid)
@@ -25,7 +26,8 @@ hand_over() {
 		sleep 0.1
 	done
 	echo "edgeproxy: the POP has not handed over within 10 s, and the OLD version still runs; \"journalctl -u edgeproxy\" says why."
-	echo "edgeproxy: A POP with strict_limits never hands over. Restart it: systemctl restart edgeproxy"
+	journalctl --quiet --output=cat --since="@$began" "_PID=$old" | grep -F 'upgrade failed' ||
+		echo "edgeproxy: A POP with strict_limits never hands over. Restart it: systemctl restart edgeproxy"
 }
 
 # restart_agent starts the new version of the Docker agent if that runs. SIGHUP ends the old one

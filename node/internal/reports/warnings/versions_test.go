@@ -10,7 +10,7 @@ import (
 
 func TestPOPTooOldNamesThePOPItsVersionAndBothWays(t *testing.T) {
 	const rest = ", which is too old to exchange rows with this POP; " +
-		"upgrade it to 1.1 first and then to this version, or stop all POPs and start the new version on each"
+		"upgrade each older POP to 1.1 first, or stop all POPs and start the new version"
 	for _, c := range []struct{ version, tag, want string }{
 		{"", "", "POP za runs version unknown" + rest},
 		{"0.6", "", "POP za runs version 0.6" + rest},
