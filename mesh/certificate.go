@@ -35,13 +35,6 @@ func parseCertSource(s string) (string, error) {
 	return source, nil
 }
 
-// ParseServiceCert reads a row of service_certs, with the values in the order of ServiceCertColumns.
-// source is SourceACME, SourceSelfSigned, or "" for certificates from files. The error is a *FieldError or FieldErrors.
-func ParseServiceCert(row []any) (app, source string, err error) {
-	s, err := parseRow[Service](serviceCerts, row)
-	return keyOf(row), s.Cert, err
-}
-
 var certs = &schema.Table{Name: "certs", ByPOPs: true, Help: "The certificates that the POPs order, each with its last order.", Columns: []schema.Column{
 	keyColumn("id", "a hash of the names", func(c *Cert) *string { return &c.ID }),
 	{Name: "names", Help: "the certificate's DNS names, sorted and separated by commas",
@@ -138,7 +131,7 @@ type CertKey struct {
 // ID returns the id of the row in cert_keys.
 func (k CertKey) ID() string { return k.Key + " " + k.POP }
 
-// ParseCertKey reads a row of cert_keys, with the values in the order of CertKeyColumns. sealed is
+// ParseCertKey reads a row of cert_keys, with the values in the order of its columns. sealed is
 // the encrypted private key. The error is a *FieldError or FieldErrors.
 func ParseCertKey(row []any) (k CertKey, sealed string, err error) {
 	errs := readRow(certKeys, &sealed, row)
