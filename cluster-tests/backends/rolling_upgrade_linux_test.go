@@ -33,10 +33,15 @@ func TestRollingUpgrade(t *testing.T) {
 	needs.Declare(t, needs.Root, needs.Debian("iproute2"))
 	released := harness.BuildLastRelease(t)
 	m := startRollingMesh(t, released)
-	defer m.startClients(t)()
+	defer m.startClients(t, m.visitors(t))()
+	defer m.startClients(t, m.keyedClients(t, m.tools))()
 
 	for _, pass := range []struct{ name, program string }{{"upgrade", harness.Binary}, {"rollback", released}, {"second upgrade", harness.Binary}} {
 		open := fillDB(t, m.POPs[1:]...)
+		stopChat := func() {}
+		if pass.program != released { // a successor of 1.1 takes backends behind links for down at first, and moves their keys
+			stopChat = m.startClients(t, m.keyedClients(t, m.chat))
+		}
 		for i, p := range m.POPs {
 			t.Logf("%s of %s", pass.name, p.Node)
 			installProgram(t, p, pass.program)
@@ -50,6 +55,7 @@ func TestRollingUpgrade(t *testing.T) {
 			}
 			m.awaitResponses(t)
 		}
+		stopChat()
 		for _, conn := range open {
 			conn.CheckAlive(t)
 		}
@@ -58,21 +64,23 @@ func TestRollingUpgrade(t *testing.T) {
 	fillDB(t, m.POPs...)
 }
 
-// rollingMesh is three POPs with three apps:
+// rollingMesh is three POPs with four apps:
 //
 //	myapp  TCP, with a backend behind a link, whose hard limit is exact
 //	site   HTTPS with an ordered certificate, and a backend behind a link, for which visitors queue
 //	tools  HTTP with affinity keys, and three backends that all POPs reach
+//	chat   HTTP with affinity keys, and backends behind links: one at each POP
 type rollingMesh struct {
 	*keyMesh
-	ca        *harness.CertAuthority
-	tools     *keyedService
-	atSite    atomic.Int64    // requests that the backend of site works on
-	responses []*atomic.Int64 // of each steady client
+	ca          *harness.CertAuthority
+	tools, chat *keyedService
+	atSite      atomic.Int64             // requests that the backend of site works on
+	responses   map[string]*atomic.Int64 // of each steady client that runs, by its name
 }
 
 func startRollingMesh(t *testing.T, program string) *rollingMesh {
 	m := &rollingMesh{keyMesh: planKeyMesh(t, 3, "EDGEPROXY_HTTP_ADDR=off", "EDGEPROXY_DRAIN_SECS=600", harness.LongConnectTimeout)}
+	m.responses = map[string]*atomic.Int64{}
 	var addrs []netip.Addr
 	for i := range m.POPs {
 		addrs = append(addrs, netip.MustParseAddr(m.network.Addr(i)))
@@ -87,25 +95,29 @@ func startRollingMesh(t *testing.T, program string) *rollingMesh {
 	m.start(t, len(m.POPs))
 
 	m.run(t, "service add site --http --mode tls-terminate --listen :443 --cert acme --host %s --affinity-ttl 0 --hard %d --queue-timeout 1m", siteName, siteLimit)
-	m.addSiteBackend(t, m.POPs[1])
+	m.addBehindLink(t, "site", m.POPs[1], func(_ http.ResponseWriter, r *http.Request) { m.work(t, r) })
 	m.tools = m.addService(t, "tools", "header:Session", "--http")
 	m.tools.addBackends(t, "tools", 1, 3)
+	m.chat = m.addService(t, "chat", "header:Session", "--http")
+	for _, p := range m.POPs {
+		m.addBehindLink(t, "chat", p, m.chat.handler(p.Node))
+	}
 	m.run(t, "service add myapp --affinity-ttl 0")
 	m.run(t, "backend add db --app myapp --region eu --pop %s --addr %s --hard %d", m.POPs[0].Node, harness.StartBackendOn(t, "db", "eu", m.network.HostAddr()), dbLimit)
 	m.awaitCertificate(t, "")
 	return m
 }
 
-// addSiteBackend starts the backend of site on the loopback interface of a POP, which other POPs can only reach through a link.
-func (m *rollingMesh) addSiteBackend(t *testing.T, p *harness.POP) {
+// addBehindLink adds a backend on the loopback interface of a POP, which other POPs can only reach through a link.
+func (m *rollingMesh) addBehindLink(t *testing.T, app string, p *harness.POP, handler http.HandlerFunc) {
 	ln, err := harness.ListenIn(p.Netns, "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	server := &http.Server{Handler: http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { m.work(t, r) })}
+	server := &http.Server{Handler: handler}
 	go server.Serve(ln)
 	t.Cleanup(func() { server.Close() })
-	m.run(t, "backend add site-1 --app site --region eu --pop %s --addr %s", p.Node, ln.Addr())
+	m.run(t, "backend add %s-%s --app %[1]s --region eu --pop %[2]s --addr %s", app, p.Node, ln.Addr())
 }
 
 // work is the backend of site. It fails the test if it gets too many requests at once.
@@ -121,17 +133,43 @@ func (m *rollingMesh) work(t *testing.T, r *http.Request) {
 	time.Sleep(50 * time.Millisecond) // the app's work
 }
 
-// startClients keeps clients of site and tools busy at each POP. They use a new connection for each request, so
-// that no repeat hides a failure. A client ends at its first failure, which fails the test.
-func (m *rollingMesh) startClients(t *testing.T) (stop func()) {
+// steadyClients has the function that makes one request for each client, by the client's name. Each request uses a new
+// connection, so that no repeat hides a failure.
+type steadyClients map[string]func() error
+
+// visitors returns clients of site for each POP.
+func (m *rollingMesh) visitors(t *testing.T) steadyClients {
+	clients := steadyClients{}
+	for i, p := range m.POPs {
+		visitor := harness.NewVisitor(t, m.network.Addr(i)+":443", false)
+		visitor.Transport.TLSClientConfig, visitor.Transport.DisableKeepAlives = &tls.Config{RootCAs: m.ca.Roots}, true
+		for n := range siteLimit {
+			clients[fmt.Sprint("visitor ", n, " at ", p.Node)] = func() error { return visitor.Check("https://"+siteName+"/", "job", "200 OK") }
+		}
+	}
+	return clients
+}
+
+// keyedClients binds new keys of a service, and returns a client for each POP that checks them.
+func (m *rollingMesh) keyedClients(t *testing.T, s *keyedService) steadyClients {
 	var known sessions
-	expectNewKeys(t, m.POPs, keyCount, func() { known = m.tools.assign(t, m.POPs[0], newSecrets()) })
+	expectNewKeys(t, m.POPs, keyCount, func() { known = s.assign(t, m.POPs[0], newSecrets()) })
+	clients := steadyClients{}
+	for _, p := range m.POPs {
+		clients[s.name+" at "+p.Node] = func() error { return known.checkOneAt(p) }
+	}
+	return clients
+}
+
+// startClients keeps clients busy until stop is called or the test ends. A client ends at its first failure, which fails the test.
+func (m *rollingMesh) startClients(t *testing.T, clients steadyClients) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
-	var clients sync.WaitGroup
-	start := func(name string, ask func() error) {
+	var running sync.WaitGroup
+	t.Cleanup(running.Wait)
+	for name, ask := range clients {
 		responses := new(atomic.Int64)
-		m.responses = append(m.responses, responses)
-		clients.Go(func() {
+		m.responses[name] = responses
+		running.Go(func() {
 			for pace := time.Tick(50 * time.Millisecond); ctx.Err() == nil; <-pace {
 				if err := ask(); err != nil {
 					t.Errorf("%s: %v", name, err)
@@ -141,15 +179,13 @@ func (m *rollingMesh) startClients(t *testing.T) (stop func()) {
 			}
 		})
 	}
-	for i, p := range m.POPs {
-		visitor := harness.NewVisitor(t, m.network.Addr(i)+":443", false)
-		visitor.Transport.TLSClientConfig, visitor.Transport.DisableKeepAlives = &tls.Config{RootCAs: m.ca.Roots}, true
-		for range siteLimit {
-			start("site at "+p.Node, func() error { return visitor.Check("https://"+siteName+"/", "job", "200 OK") })
+	return func() {
+		cancel()
+		running.Wait()
+		for name := range clients {
+			delete(m.responses, name)
 		}
-		start("tools at "+p.Node, func() error { return known.checkOneAt(p) })
 	}
-	return func() { cancel(); clients.Wait() }
 }
 
 // checkOneAt sends a random one of the keys to a POP, and returns an error unless it reaches its backend.
@@ -169,14 +205,14 @@ func (s sessions) checkOneAt(p *harness.POP) error {
 
 // awaitResponses waits until each steady client has got another response. It ends the test if one has failed.
 func (m *rollingMesh) awaitResponses(t *testing.T) {
-	for i, responses := range m.responses {
+	for name, responses := range m.responses {
 		before := responses.Load()
 		harness.Eventually(t, harness.WaitTimeout, func() error {
 			if t.Failed() {
 				t.FailNow()
 			}
 			if responses.Load() == before {
-				return fmt.Errorf("client %d gets no response", i)
+				return fmt.Errorf("%s gets no response", name)
 			}
 			return nil
 		})

@@ -7,6 +7,9 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
 )
 
+// AnswerTime is the time that a new process gives the other POPs to answer, before it acts on their silence.
+const AnswerTime = 3 * time.Second
+
 const rosterPollInterval = 10 * time.Millisecond
 
 // AwaitRoster returns the first list without LacksRoster, or the latest one when ctx ends.

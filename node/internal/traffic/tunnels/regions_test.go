@@ -190,3 +190,36 @@ func TestBackendsThatACarrierServes(t *testing.T) {
 		}
 	}
 }
+
+// joiningMesh is a Mesh whose membership finds eu1 at a certain time.
+type joiningMesh struct {
+	Mesh
+	foundAt time.Time
+}
+
+func (m joiningMesh) POPs() *poplist.List {
+	if time.Now().Before(m.foundAt) {
+		return listOf("")
+	}
+	return listOf("eu1")
+}
+
+func TestOnlyANewProcessWaitsForACarrier(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		began := time.Now()
+		links := New(Config{}, joiningMesh{foundAt: began.Add(200 * time.Millisecond)}, nil, nil, zerolog.Nop())
+		defer links.Close()
+		for _, step := range []struct{ through, want string }{
+			{"region:eu", "200ms: dialled eu1"},
+			{"region:us", "3s: no POP of region:us answers"},
+			{"region:ap", "3s: no POP of region:ap answers"},
+		} {
+			_, err := links.dialThrough(t.Context(), step.through, true, func(_ context.Context, pop string) (net.Conn, error) {
+				return nil, errors.New("dialled " + pop)
+			})
+			if got := fmt.Sprint(time.Since(began), ": ", err); got != step.want {
+				t.Errorf("got %q, want %q", got, step.want)
+			}
+		}
+	})
+}
