@@ -43,7 +43,7 @@ $ sqlite3 -cmd '.timeout 5000' routing.db "DELETE FROM options WHERE id = 'servi
 A POP ignores an option that it does not know or whose value is invalid, and names it in ~status~. Options whose name begins
 with ~restrict_~ fail closed instead: the POP serves the app at no listener, leaves the backend out, or rejects the token.
 
-Commands and the API refuse an option that [an older POP](rollback.md) does not know, unless you give ~--force~.
+Commands and the API refuse an option that [a POP of the previous release](../internals/compatibility.md#the-protocol-number) does not know, unless you give ~--force~.
 `
 
 // writtenByCommands has the tables whose columns repeat the flags of the command that their help names.

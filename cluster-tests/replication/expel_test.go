@@ -141,6 +141,9 @@ func TestExpel(t *testing.T) {
 		t.Error("the expelled POP gets a new tunnel")
 	}
 	checkShutOut(t, done, thief, staying...)
+	if again := mustExpel(t, staying[0], thief.Node); again.KeyID == done.KeyID {
+		t.Error("a second expulsion of the same name has kept the cluster key")
+	}
 	stop()
 
 	thief.Kill(t)

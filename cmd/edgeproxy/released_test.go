@@ -9,7 +9,7 @@ import (
 )
 
 // releasedDir has a file for each kind of thing that users rely on, with a line
-// for each thing. docs/internals/compatibility.md describes the files.
+// for each thing.
 const releasedDir = "../../testdata/released"
 
 // surface is all that this build offers of one kind.

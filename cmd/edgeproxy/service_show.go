@@ -46,6 +46,7 @@ type shownSite struct {
 	Targets  []shownTarget `json:"targets"`
 	Backends []api.Backend `json:"backends"`
 	Warnings []api.Warning `json:"warnings,omitempty"`
+	Advice   []api.Warning `json:"advice,omitempty"`
 
 	snap     *mesh.Snapshot
 	services map[string]api.Service
@@ -82,7 +83,8 @@ func readSite(ctx context.Context, pop api.POP, app string) (*shownSite, error) 
 	list, listErr := pop.Backends(ctx)
 	status, statusErr := pop.Status(ctx)
 	s.Backends = slices.DeleteFunc(append([]api.Backend{}, list.Backends...), func(b api.Backend) bool { return !has(b.App) })
-	s.Warnings = slices.DeleteFunc(status.Warnings, func(w api.Warning) bool { return !has(w.App) })
+	isOfOtherApp := func(w api.Warning) bool { return !has(w.App) }
+	s.Warnings, s.Advice = slices.DeleteFunc(status.Warnings, isOfOtherApp), slices.DeleteFunc(status.Advice, isOfOtherApp)
 	return s, cmp.Or(listErr, statusErr)
 }
 
@@ -134,6 +136,9 @@ func (s *shownSite) text() string {
 	}
 	for _, w := range s.Warnings {
 		text += fact("warning", w.Text)
+	}
+	for _, w := range s.Advice {
+		text += fact("advice", w.Text)
 	}
 	for _, r := range routes.ForPeople(v.Routes) {
 		words := r.String()

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/protocol"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
-	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
 )
 
 func TestLostBehindNAT(t *testing.T) {
@@ -28,8 +28,8 @@ type oldPeers struct{ Peers }
 
 func (oldPeers) POPs() *poplist.List {
 	return &poplist.List{Peers: []poplist.POP{
-		{Name: "last", Tags: map[string]string{poptags.Protocol: "5"}},
-		{Name: "old", Tags: map[string]string{poptags.Protocol: "4"}},
+		{Name: "last", Tags: map[string]string{protocol.Tag: "5"}},
+		{Name: "old", Tags: map[string]string{protocol.Tag: "4"}},
 	}}
 }
 

@@ -32,6 +32,6 @@ func isTooOld(estate *handover.Estate, state State) bool {
 		return state.Protocol < protocol.Oldest
 	}
 	// A process of 1.1 sends no number, but is the first that passes FileKeys. If it cannot write files, it passes
-	// no FileBindings either.
+	// no FileBindings either. If only FileKeys fails, which is rare, it is refused by mistake, and keeps serving.
 	return estate.Has(FileBindings) && !estate.Has(FileKeys)
 }

@@ -109,6 +109,16 @@ func TestReportsCarryFailuresAndNothingIfIdle(t *testing.T) {
 	}
 }
 
+func TestFailureOfALongPathReachesOtherPOPs(t *testing.T) {
+	sender, receiver := newRouter(), newRouter()
+	path := "/" + strings.Repeat("a", 200)
+	f := Failure{Reason: "status", Served: 1, Failed: 9, Seconds: 10, Status: 500, Place: path, Where: path}
+	send(report{failing: map[string]Failure{"shop": f}}, "eu", 1, sender, receiver)
+	if got := New("us", nil, receiver, zerolog.Nop()).Failing(time.Now()); len(got) != 1 || got[0].Failed != 9 {
+		t.Errorf("got %+v, want the nine failures of shop", got)
+	}
+}
+
 func TestGuestsWaitAtTheirPOPAndCountOnceInTheMesh(t *testing.T) {
 	receiver := newRouter()
 	m := New("us", nil, receiver, zerolog.Nop())

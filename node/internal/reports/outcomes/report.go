@@ -48,7 +48,8 @@ const (
 	clientsTopic, clientsFormat = "new", "%d %d"
 	failingTopic, failingFormat = "fail", "%d %d %d %s %d %d %q %q %q %d %q"
 
-	maxFailing = 32 // apps in a report
+	maxFailing   = 32 // apps in a report
+	neededValues = 4  // of failingFormat; SetNotes cuts the others off if a path is long
 )
 
 func (r report) setNotes(router *route.Router) {
@@ -73,9 +74,9 @@ func parseReport(peer route.Reported) report {
 	}
 	for _, n := range peer.Notes(failingTopic) {
 		var f Failure
-		_, err := fmt.Sscanf(n.Text, failingFormat, &f.Served, &f.Failed, &f.Seconds, &f.Reason,
+		values, _ := fmt.Sscanf(n.Text, failingFormat, &f.Served, &f.Failed, &f.Seconds, &f.Reason,
 			&f.Since, &f.Status, &f.Place, &f.Where, &f.Detail, &f.Last, &f.Extent)
-		if err == nil && len(r.failing) < maxFailing {
+		if values >= neededValues && len(r.failing) < maxFailing {
 			r.failing[strings.ToValidUTF8(n.App, "\uFFFD")] = f
 		}
 	}

@@ -23,7 +23,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backends/health"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
-	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
 	"github.com/edgeproxy/edgeproxy/node/internal/reports/outcomes"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
@@ -79,7 +78,7 @@ func (p *fakePOP) POPs() *poplist.List {
 }
 
 func member(name string) poplist.POP {
-	return poplist.POP{Name: name, Region: "us", Alive: true, Tags: map[string]string{poptags.Protocol: strconv.Itoa(protocol.Current)}}
+	return poplist.POP{Name: name, Region: "us", Alive: true, Tags: map[string]string{protocol.Tag: strconv.Itoa(protocol.Current)}}
 }
 
 func twoPOPs() (us, eu *fakePOP) {

@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/internal/protocol"
-	"github.com/edgeproxy/edgeproxy/node/internal/members/poptags"
 )
 
 func TestPOPTooOldNamesThePOPItsVersionAndBothWays(t *testing.T) {
@@ -20,7 +19,7 @@ func TestPOPTooOldNamesThePOPItsVersionAndBothWays(t *testing.T) {
 		{"the next", strconv.Itoa(protocol.Current + 1), ""},
 	} {
 		us, _ := twoPOPs()
-		us.third.Version, us.third.Tags[poptags.Protocol] = c.version, c.tag
+		us.third.Version, us.third.Tags[protocol.Tag] = c.version, c.tag
 		var got string
 		for _, w := range us.list() {
 			if w.Help == "pop-too-old" {
