@@ -128,7 +128,7 @@ tasks:
     desc: The scenarios of cluster-tests in a lab of their own, which is removed afterwards, also after Ctrl-C; needs root
     env: { EDGEPROXY_TEST: variants }
     cmds:
-      - go test -count=1 -v -timeout 20m -run '^TestLabVariant$' ./cluster-tests/machines
+      - go test -tags slow -count=1 -v -timeout 20m -run '^TestLabVariant$' ./cluster-tests/machines
 
   docker-logs:
     desc: Follow the logs of the lab

@@ -8,10 +8,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
 )
 
 func TestPauseAtTheDownloadCostsNoCertificate(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	authority := startPebble(t, 90*day, false)
 	var refused atomic.Bool

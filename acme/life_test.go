@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -176,6 +177,7 @@ func TestNextPOPTakesOver(t *testing.T) {
 }
 
 func TestRetryAfterIsKept(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	for _, status := range []int{http.StatusTooManyRequests, http.StatusServiceUnavailable} {
 		authority := startPebble(t, 90*day, false)
@@ -193,6 +195,7 @@ func TestRetryAfterIsKept(t *testing.T) {
 }
 
 func TestOrderFollowsDNS(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	authority := startPebble(t, 90*day, false)
 	authority.refuseOrders(http.StatusForbidden, "")
@@ -210,6 +213,7 @@ func TestOrderFollowsDNS(t *testing.T) {
 
 // TestTrial is not parallel, because it writes to staging.
 func TestTrial(t *testing.T) {
+	needs.Slow(t)
 	authority, trial := startPebble(t, 90*day, false), startPebble(t, 90*day, false)
 	staging[authority.directory] = trial.directory
 	defer delete(staging, authority.directory)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/rs/zerolog"
 	"go.uber.org/goleak"
@@ -122,6 +123,7 @@ func run(t *testing.T, c Config) (stop func() error) {
 }
 
 func TestRegisterAndHeartbeat(t *testing.T) {
+	needs.Slow(t)
 	first, second := newFakePOP(t), newFakePOP(t)
 	stop := run(t, configOf(first, second))
 	eventually(t, "heartbeats", func() bool { return first.count("POST /api/v1/heartbeat/a") > 2 })
@@ -151,6 +153,7 @@ func TestRegisterAndHeartbeat(t *testing.T) {
 // If the configured interval is longer than the TTL, the agent logs one warning and sends
 // heartbeats often enough.
 func TestIntervalBeyondTTL(t *testing.T) {
+	needs.Slow(t)
 	p := newFakePOP(t)
 	p.ttl = 1
 	c := configOf(p)
@@ -176,6 +179,7 @@ func TestIntervalBeyondTTL(t *testing.T) {
 // Run returns an error if the first registration is rejected, and does not delete the other backend
 // with the same ID. Other errors are retried.
 func TestRejectedRegistration(t *testing.T) {
+	needs.Slow(t)
 	for _, code := range []int{401, 409} {
 		p := newFakePOP(t)
 		p.setCode(code, false)
@@ -202,6 +206,7 @@ func TestRejectedRegistration(t *testing.T) {
 // At the end the agent deletes only a backend with its own address. If an operator has created one
 // with the same ID in the meantime, it deletes nothing.
 func TestUnregister(t *testing.T) {
+	needs.Slow(t)
 	p := newFakePOP(t)
 	stop := run(t, configOf(p))
 	eventually(t, "heartbeats", func() bool { return p.count("POST /api/v1/heartbeat/a") > 1 })

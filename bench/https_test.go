@@ -1,4 +1,4 @@
-//go:build linux
+//go:build linux && slow
 
 package main
 
@@ -43,7 +43,7 @@ func TestPeersStart(t *testing.T) {
 
 // TestHTTPS: one tiny round of the measures of TLS and HTTPS has every figure of every proxy, and no errors.
 func TestHTTPS(t *testing.T) {
-	needs.Declare(t, needs.Machine, needs.Root, needs.Debian("caddy", "haproxy", "libnginx-mod-stream", "nghttp2-client", "nginx-light", "php-fpm"))
+	needs.Declare(t, needs.Variant, needs.Machine, needs.Root, needs.Debian("caddy", "haproxy", "libnginx-mod-stream", "nghttp2-client", "nginx-light", "php-fpm"))
 	cfg := config{
 		rounds: 1, window: 200 * time.Millisecond,
 		measures: slices.Concat(tlsMeasures(), httpsMeasures(), siteMeasures(), endpointMeasures(), phpMeasures(), forwardAuthMeasures()),

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 func TestFilesThatAreRefused(t *testing.T) {
@@ -88,6 +90,7 @@ func TestMissingFile(t *testing.T) {
 // would measure the others. A hang ends in the timeout of go test. The CPU time of these shapes was measured from 128 KiB
 // to 1 MiB: it grows linearly, to 0.5 s at most; what our own code must bound is tried in full size.
 func TestHostileFilesAreRefusedBriefly(t *testing.T) {
+	needs.Slow(t)
 	const size = 64 << 10
 	fill := func(s string) string { return strings.Repeat(s, size/len(s)) }
 	var keys, countries strings.Builder

@@ -174,6 +174,7 @@ func TestWhatMayChangeOnSIGHUP(t *testing.T) {
 // Two neighbours swapped or a letter lost in a name of five or more still finds a name that is one slip away: mostly the
 // one meant, but "regiosn" is as near to region as to regions.
 func TestNearestFindsSlips(t *testing.T) {
+	needs.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		s := rapid.SampledFrom(Settings()).Filter(func(s Setting) bool { return s.FileKey() != "" && len(s.Key) > 4 }).Draw(t, "setting")
 		i := rapid.IntRange(0, len(s.Key)-2).Draw(t, "at")

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
 	"github.com/miekg/dns"
 )
@@ -148,6 +149,7 @@ func TestForward(t *testing.T) {
 // TestForwardFails checks that the client gets SERVFAIL in time if no server answers, and that
 // names of the mesh are answered meanwhile.
 func TestForwardFails(t *testing.T) {
+	needs.Slow(t)
 	silent := startResolver(t, func(*dns.Msg, bool) *dns.Msg { return nil })
 	s := newServer(t, exampleMesh(), silent)
 	udp, _ := startServer(t, s, "127.0.0.1")

@@ -4,11 +4,14 @@ import (
 	"math/rand/v2"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // TestFaultEverywhere: if all POPs have a fault within a moment, at least half of them go on announcing the
 // address, though each hears of the others only later.
 func TestFaultEverywhere(t *testing.T) {
+	needs.Slow(t)
 	const tick, healthy, end = 50 * time.Millisecond, 10 * time.Second, 25 * time.Second
 	for seed := range uint64(2000) {
 		r := rand.New(rand.NewPCG(seed, 0))

@@ -8,11 +8,13 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // TestOverlayReplacesNeighbours stops two of eight POPs. The others choose new neighbours and stay
 // connected. When the two are back, they get everything.
 func TestOverlayReplacesNeighbours(t *testing.T) {
+	needs.Slow(t)
 	var all loadRecorder
 	runEightPOPs(t, func(c *Config) { all.attach(t, c) }, func(t *testing.T, l *lab) {
 		for _, name := range []string{"b", "f"} {
@@ -49,6 +51,7 @@ func TestOverlayReplacesNeighbours(t *testing.T) {
 
 // TestOverlayAfterPartition checks that two halves of a mesh find each other again after a partition.
 func TestOverlayAfterPartition(t *testing.T) {
+	needs.Slow(t)
 	runEightPOPs(t, nil, func(t *testing.T, l *lab) {
 		left, right := l.names[:4], l.names[4:]
 		var ips []string
@@ -147,6 +150,7 @@ func TestOverlayInPieces(t *testing.T) {
 
 // TestHeartbeatState checks that counts of 0 are removed and that memory is limited.
 func TestHeartbeatState(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	var state heartbeatState
 	now := time.Now()

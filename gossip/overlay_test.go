@@ -139,6 +139,7 @@ func TestOverlayOfEight(t *testing.T) {
 
 // TestAntiEntropyDuringWrites checks that rounds of anti-entropy do not pull records that are on their way.
 func TestAntiEntropyDuringWrites(t *testing.T) {
+	needs.Slow(t)
 	runEightPOPs(t, func(c *Config) { c.AntiEntropy = 50 * time.Millisecond }, func(t *testing.T, l *lab) {
 		writeFor := func(d time.Duration) {
 			for i := range int(d / (2 * region)) {
@@ -314,6 +315,7 @@ func TestOverlayClock(t *testing.T) {
 // of the POPs are an hour ahead, so mesh time is the latest of the four other clocks: it moves as soon as
 // one of these seems to run ahead.
 func TestOverlayClockWithLoad(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	ahead := map[string]time.Duration{"a": time.Hour, "b": time.Hour, "c": time.Hour, "d": time.Hour}
 	runEightPOPs(t, func(c *Config) {
@@ -343,6 +345,7 @@ func TestOverlayClockWithLoad(t *testing.T) {
 // TestOverlayAndFullMesh mixes POPs with different limits. A POP with a higher limit
 // has streams to all. All POPs get all records and loads.
 func TestOverlayAndFullMesh(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	for _, meshed := range []string{"d", "abdeg"} {
 		var all loadRecorder
@@ -418,6 +421,7 @@ func TestOverlayGrowsAndShrinks(t *testing.T) {
 // TestIdleHeartbeatsWait: heartbeats without news wait at the POPs that forward them, but not so long that a
 // POP counts as silent. News does not wait.
 func TestIdleHeartbeatsWait(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	var mu sync.Mutex
 	var oldestIdle, oldestNews, longestGap time.Duration

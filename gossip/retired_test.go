@@ -11,6 +11,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
 	"github.com/edgeproxy/edgeproxy/internal/retirement"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // Each test is a history that fails without one of the rules of retirements.
@@ -82,6 +83,7 @@ func TestConnectedPOPsFollowARetirementWithoutASnapshot(t *testing.T) {
 
 // TestLivePOPsAreRetired: each of them keeps its own head, and seems to need a snapshot from the other.
 func TestLivePOPsAreRetired(t *testing.T) {
+	needs.Slow(t)
 	runFleet(t, *seed, func(f *fleet) {
 		a, b, c := f.add(0), f.add(0), f.add(0)
 		a.create("b1")
@@ -113,6 +115,7 @@ func TestRetiredOriginWritesAgain(t *testing.T) {
 
 // TestOriginIsRetiredOnOneSideAndWritesOnTheOther: the snapshot takes a tombstone from b, which c keeps.
 func TestOriginIsRetiredOnOneSideAndWritesOnTheOther(t *testing.T) {
+	needs.Slow(t)
 	runFleet(t, *seed, func(f *fleet) {
 		a, b, c, writer := f.add(0), f.add(0), f.add(0), f.add(0)
 		writer.create("b1")
@@ -243,6 +246,7 @@ func TestPOPJoinsAlthoughTheOnlyListIsDamaged(t *testing.T) {
 
 // TestAgedMeshIsAsQuietAsAFreshOne also shows that a new POP gets few bytes for each ended one.
 func TestAgedMeshIsAsQuietAsAFreshOne(t *testing.T) {
+	needs.Slow(t)
 	const ended = 4000
 	measure := func(rounds int) (toJoin, idle uint64) {
 		runFleet(t, *seed, func(f *fleet) {

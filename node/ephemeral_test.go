@@ -147,6 +147,7 @@ func TestCrashedEphemeralPOPIsDeletedByPOPsThatNeverMetIt(t *testing.T) {
 }
 
 func TestLastPOPsOfAQuickUpdateCleanUp(t *testing.T) {
+	needs.Slow(t)
 	simulatePlatform(t, 2, nil, func(t *testing.T, m *virtualMesh) {
 		witness := m.pops[1]
 		m.terminate(m.pops[0])
@@ -164,6 +165,7 @@ func TestLastPOPsOfAQuickUpdateCleanUp(t *testing.T) {
 }
 
 func TestCutOffEphemeralPOPKeepsRowsAndDrain(t *testing.T) {
+	needs.Slow(t)
 	simulatePlatform(t, 3, nil, func(t *testing.T, m *virtualMesh) {
 		near, far := m.pops[0], m.pops[2]
 		near.drain(far, 0)
@@ -204,6 +206,7 @@ func TestSilentEphemeralPOPStaysExpected(t *testing.T) {
 }
 
 func TestEphemeralPOPReturnsWithItsDisk(t *testing.T) {
+	needs.Slow(t)
 	simulatePlatform(t, 2, nil, func(t *testing.T, m *virtualMesh) {
 		peer, p, name := m.pops[0], m.pops[1], m.pops[1].name
 		for _, off := range []time.Duration{0, 4 * time.Second, 10 * time.Second} {
@@ -270,6 +273,7 @@ func TestForgottenPOPStaysDrained(t *testing.T) {
 }
 
 func TestNewMachineInheritsNoDrain(t *testing.T) {
+	needs.Slow(t)
 	simulate(t, nearby, []string{public, public, public}, func(t *testing.T, m *virtualMesh) {
 		peer, p := m.pops[0], m.pops[1]
 		peer.drain(p, 0)

@@ -27,6 +27,7 @@ func TestOwnEchoIsNoNameConflict(t *testing.T) {
 
 // One POP learns the new address first. Another one asks it to probe the former address, where the moved POP answers too.
 func TestIndirectProbesDoNotKeepAFormerAddress(t *testing.T) {
+	needs.Slow(t)
 	simulate(t, nearby, []string{public, public, public}, func(t *testing.T, m *virtualMesh) {
 		outdated, moved, informed := m.pops[0], m.pops[1], m.pops[2]
 		former := moved.ip

@@ -49,6 +49,7 @@ func (m *virtualMesh) succeed(p *virtualPOP) *virtualPOP {
 }
 
 func TestSuccessorsExpectASilentPOPForTheRestOfItsDay(t *testing.T) {
+	needs.Slow(t)
 	simulateWithBase(t, virtualDay, 1, func(t *testing.T, m *virtualMesh) {
 		base, p, killedAt := m.pops[0], m.pops[1], time.Now()
 		m.kill(base)
@@ -248,6 +249,7 @@ func TestPOPsThatStartLaterDelayNoReadiness(t *testing.T) {
 }
 
 func TestRestartAdoptsNoPOPThatHasLeft(t *testing.T) {
+	needs.Slow(t)
 	simulate(t, nearby, []string{public, public, public}, func(t *testing.T, m *virtualMesh) {
 		p, stale, leaver := m.pops[0], m.pops[1], m.pops[2]
 		stale.stop()

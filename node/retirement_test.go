@@ -100,6 +100,7 @@ func TestWaitAsksForHeadsThatThePeerRetires(t *testing.T) {
 }
 
 func TestTombstonesAreCollectedDespiteARetirementAtEachCheck(t *testing.T) {
+	needs.Slow(t)
 	simulateEmpty(t, 24*time.Hour, nearby, func(t *testing.T, m *virtualMesh) {
 		m.retireAt = 1
 		m.add(public).start()

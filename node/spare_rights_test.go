@@ -6,9 +6,11 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 func TestIdlePOPsKeepSpareRightsOnlyUpToTheFanoutLimit(t *testing.T) {
+	needs.Slow(t)
 	for fanoutLimit, wantsSpare := range map[int]bool{2: false, 3: true} {
 		simulateEmpty(t, 24*time.Hour, memnet.Config{}, func(t *testing.T, m *virtualMesh) {
 			m.env = []string{"EDGEPROXY_STRICT_LIMITS=on", fmt.Sprint("EDGEPROXY_FANOUT_LIMIT=", fanoutLimit)}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
 )
@@ -16,6 +17,7 @@ import (
 // of relays, while clients connect all the time. No client is refused or reset,
 // whichever queue it waits in, and open connections stay.
 func TestGiveAway(t *testing.T) {
+	needs.Slow(t)
 	b := newBackend(t, echo)
 	router := route.NewRouter(route.NewAffinity(0, 0))
 	router.Update(snapshot(t, b.targets()), time.Now())

@@ -106,6 +106,7 @@ func TestPlainHTTPAtAnHTTPSPortGetsAPage(t *testing.T) {
 // TestWaitingUploadsLeaveTheWindowOpen has more uploads than fit into the window of their connection. The app reads none
 // of them before it has got the one that began last.
 func TestWaitingUploadsLeaveTheWindowOpen(t *testing.T) {
+	needs.Slow(t)
 	const uploads, size = 20, 8 << 20 // more than the sockets to the app hold
 	var waiting atomic.Int64
 	last := make(chan struct{})

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"pgregory.net/rapid"
 )
@@ -22,6 +23,7 @@ func (a answer) isHit() bool { return strings.Contains(a.header.Get("Cache-Statu
 // TestNoVisitorGetsTheAnswerOfAnother: the app names the user in each answer, and gives all the same ETag and length.
 // The query of a URL has the other headers.
 func TestNoVisitorGetsTheAnswerOfAnother(t *testing.T) {
+	needs.Slow(t)
 	const guest = "000"
 	logins := []string{"Cookie", "Authorization", "X_customer"}
 	s := startCaching(t, "HTTP/2.0", func(w http.ResponseWriter, r *http.Request) {
@@ -137,6 +139,7 @@ func TestWhenThePOPAsksAsAStranger(t *testing.T) {
 }
 
 func TestLoginLeavesTheEntryOfGuests(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	var isDown atomic.Bool
 	s := startCaching(t, "HTTP/2.0", func(w http.ResponseWriter, r *http.Request) {

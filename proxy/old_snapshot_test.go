@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 	"weak"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // expectSnapshotCollected gives the router a copy of its snapshot, and waits until the backends of the old one are
@@ -39,6 +41,7 @@ func TestConnectionHoldsNoSnapshot(t *testing.T) {
 }
 
 func TestHTTPClientHoldsNoSnapshot(t *testing.T) {
+	needs.Slow(t)
 	guards := guardSamples(t)
 	guards["max_body"] = guardSample{value: "off"} // no guard
 	for kind, c := range map[string]struct {

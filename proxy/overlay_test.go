@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
 	"golang.org/x/sys/unix"
@@ -89,6 +90,7 @@ func (c tardyConn) Write(b []byte) (int, error) {
 
 // The relay follows a dialogue also if each answer arrives before the write of its question has returned.
 func TestAnswersThatOvertakeTheWrite(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	newRelay := func(cfg Config, r *route.Router, g Geo, log zerolog.Logger) relayUnderTest {
 		cfg.Relay, cfg.Overlay = Goroutines, tardyOverlay{}

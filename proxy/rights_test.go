@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
 )
@@ -34,6 +35,7 @@ func (s *scarceRights) Wait(ctx context.Context, _ string, _ bool) error {
 // TestWaitForRight checks that a client is served when a right arrives that its POP
 // lacked. If none arrives within a second, the client is refused.
 func TestWaitForRight(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	backend := listen(t)
 	defer backend.Close()

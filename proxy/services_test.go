@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	proxyproto "github.com/pires/go-proxyproto"
 	"github.com/pires/go-proxyproto/tlvparse"
@@ -141,6 +142,7 @@ func TestPassthrough(t *testing.T) {
 
 // TestNoHello checks that a client without a ClientHello gets an alert.
 func TestNoHello(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	for _, impl := range implementations {
 		t.Run(impl.name, func(t *testing.T) {
@@ -319,6 +321,7 @@ func TestGreetingOfTLS(t *testing.T) {
 
 // TestServiceBounds checks a service's limit, and that closing a port keeps open connections.
 func TestServiceBounds(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	for _, impl := range implementations {
 		t.Run(impl.name, func(t *testing.T) {
@@ -365,6 +368,7 @@ func TestServiceBounds(t *testing.T) {
 }
 
 func TestServiceIdleTimeout(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	for _, impl := range implementations {
 		t.Run(impl.name, func(t *testing.T) {

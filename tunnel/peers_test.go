@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/endpoint"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/rs/zerolog"
 )
 
@@ -45,6 +46,7 @@ func TestPeerOf11SendsUnnumberedFramesFirst(t *testing.T) {
 // TestLyingPeer checks that a peer that reads nothing and sends without end cannot pass the limit of
 // memory, and that the client of another peer goes on.
 func TestLyingPeer(t *testing.T) {
+	needs.Slow(t)
 	const limit = 4 << 20
 	open := func(id uint32) []byte { return header{kind: typeWindow, flags: flagSYN, stream: id}.append(nil) }
 	outOfOrder := func(i uint32, size int) []byte { // piece 0 never comes, so nothing can be read

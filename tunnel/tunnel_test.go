@@ -124,6 +124,7 @@ func TestTransfers(t *testing.T) {
 
 // TestPause checks that a pause between large writes is not taken for the end of the data.
 func TestPause(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	local, _ := pair(t, map[string]netip.AddrPort{"pauses": listen(t, func(c *net.TCPConn) {
 		for range 3 {
@@ -276,6 +277,7 @@ func (c slowConn) Write(b []byte) (int, error) {
 
 // TestBusyLink checks that a download continues while uploads fill the link in the other direction.
 func TestBusyLink(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	const size = 600 << 10 // more than one window
 	local, _ := pair(t, map[string]netip.AddrPort{

@@ -22,14 +22,14 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
-          fetch-depth: 0 # tests build the released versions
+          fetch-depth: 0 # tests build the previous release
       - uses: ./.github/actions/setup-go
       - name: vet, gofmt, staticcheck, go mod tidy
         run: .ci/check
       - name: go test ./..., with the slow tests of packages
-        run: go run ./internal/testaids/runtests -count=1 -run=. ./...
+        run: go run ./internal/testaids/runtests -tags=slow -count=1 -run=. ./...
       - name: the slow tests of whole POPs
-        run: EDGEPROXY_TEST=local go run ./internal/testaids/runtests -count=1 -short -p=16 -timeout=40m ./cluster-tests/...
+        run: EDGEPROXY_TEST=local go run ./internal/testaids/runtests -tags=slow -count=1 -short -p=16 -timeout=40m ./cluster-tests/...
 
   race:
     runs-on: ubuntu-24.04
@@ -38,7 +38,7 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
-          fetch-depth: 0 # tests build the released versions
+          fetch-depth: 0 # tests build the previous release
       - uses: ./.github/actions/setup-go
       - name: the race detector for packages
         run: go run ./internal/testaids/runtests -count=1 -race -run=. -timeout=30m $(go list ./... | grep -v /cluster-tests)

@@ -1,3 +1,5 @@
+//go:build slow
+
 package main
 
 import (
@@ -23,7 +25,7 @@ func TestLatencies(t *testing.T) {
 		t.Fatal(err)
 	}
 	if got := latencyTable(); got != string(want) {
-		t.Errorf("the table has changed (go test ./bench/mesh -update):\n%s", got)
+		t.Errorf("the table has changed (go test -tags slow ./bench/mesh -update):\n%s", got)
 	}
 	// London to New York's region is 5,900 km, and some 75 ms in practice.
 	if rtt := 2 * oneWayLatency(metros[11], metros[8]); rtt < 65*time.Millisecond || rtt > 100*time.Millisecond {

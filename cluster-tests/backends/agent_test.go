@@ -126,7 +126,7 @@ func TestAgent(t *testing.T) {
 // timeout(1), does not keep the agent from unregistering its backend. A later one
 // ends the agent at once.
 func TestAgentSecondSignal(t *testing.T) {
-	needs.Declare(t, needs.Machine) // two signals within 250 ms
+	needs.Declare(t, needs.Quiet) // two signals within 250 ms
 	for after, code := range map[time.Duration]int{0: 0, 5 * harness.SecondSignalDelay: -1} {
 		again := make(chan func(), 1) // sends the second signal while the agent unregisters
 		fake := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -25,7 +25,7 @@ func waitForShares(t *testing.T, m *harness.Mesh, id string) {
 // TestHardLimitInABurst: with default settings, 120 clients that come at once get the 30 places of a
 // backend. Two POPs reach it through links. It holds after an upgrade, too.
 func TestHardLimitInABurst(t *testing.T) {
-	needs.Declare(t, needs.Machine) // POPs divide the places without one that is silent for 1.5 s
+	needs.Declare(t, needs.Quiet) // POPs divide the places without one that is silent for 1.5 s
 	harness.EachRelay(t, func(t *testing.T, relay string) {
 		b := harness.StartBackend(t, "db", "sa")
 		m := harness.NewMesh(t, 3, harness.NoHealthChecks, relay)
@@ -49,7 +49,7 @@ func TestHardLimitInABurst(t *testing.T) {
 
 // TestHardLimitForRequests: short requests at three POPs use the places of a backend and no more, and all are answered.
 func TestHardLimitForRequests(t *testing.T) {
-	needs.Declare(t, needs.Machine)
+	needs.Declare(t, needs.Quiet)
 	var mu sync.Mutex
 	var working, peak int
 	count := func(n int) {

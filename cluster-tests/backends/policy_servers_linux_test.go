@@ -322,7 +322,7 @@ func TestPolicyPatroni(t *testing.T) {
 
 // TestPolicyPatroniRestart: with the check of the guide, a session outlasts a restart of Patroni beside PostgreSQL.
 func TestPolicyPatroniRestart(t *testing.T) {
-	needs.Declare(t, needs.Root, needsPatroni, needs.Debian("procps"), needs.Machine) // Patroni must be back within 10 s
+	needs.Declare(t, needs.Root, needsPatroni, needs.Debian("procps"), needs.Quiet) // Patroni must be back within 10 s
 	m, network := harness.NewNetMesh(t, 2, "EDGEPROXY_LOG_LEVEL=info")
 	host, p := network.HostAddr(), m.POPs[0]
 	cluster := startPatroni(t, host)

@@ -109,7 +109,7 @@ func startPostgreSQL(t testing.TB, options ...string) *database {
 // TestChecksOfDatabases: 200 health checks leave no trace in a database's log, and do not
 // make the database block the POP. The POP must end each check before the kernel completes the handshake.
 func TestChecksOfDatabases(t *testing.T) {
-	needs.Declare(t, needs.Root, needs.Debian("postgresql", "mariadb-server-core", "mariadb-client-core"), needs.Machine)
+	needs.Declare(t, needs.Root, needs.Debian("postgresql", "mariadb-server-core", "mariadb-client-core"), needs.Quiet)
 	for name, c := range map[string]struct {
 		start     func(testing.TB, ...string) *database
 		options   []string
@@ -158,7 +158,7 @@ func TestChecksOfDatabases(t *testing.T) {
 // TestFullDatabase: one of two databases has no connection left and refuses clients with a
 // message. Nearly all clients get the other database, although they hang up before the full one does.
 func TestFullDatabase(t *testing.T) {
-	needs.Declare(t, needs.Root, needs.Debian("postgresql"), needs.Machine) // the POP waits 100 ms for a refusal
+	needs.Declare(t, needs.Root, needs.Debian("postgresql"), needs.Quiet) // the POP waits 100 ms for a refusal
 	full, other := startPostgreSQL(t, "client_connection_check_interval=100ms", "max_connections=5", "superuser_reserved_connections=0"), startPostgreSQL(t)
 	for range 10 { // more than its five connections
 		harness.StartServer(t, full.client(full.addr, "SELECT pg_sleep(600)"))

@@ -1,3 +1,5 @@
+//go:build slow
+
 // Package lifecycle tests that clients are served whatever an operator does. Three POPs have a
 // service of each kind, and steady clients use each service at each POP. Then events happen, one
 // after the other: upgrades, restarts, changed options and so on. One table says which failures an
@@ -11,8 +13,8 @@
 //
 // It needs root, iproute2, nftables, php-fpm and sqlite3 on Linux:
 //
-//	EDGEPROXY_TEST=all go test -v ./cluster-tests/lifecycle
-//	EDGEPROXY_TEST=all go test -v ./cluster-tests/lifecycle -run /expel -events 'upgrade|restart'
+//	EDGEPROXY_TEST=all go test -tags slow -v ./cluster-tests/lifecycle
+//	EDGEPROXY_TEST=all go test -tags slow -v ./cluster-tests/lifecycle -run /expel -events 'upgrade|restart'
 //
 // To add
 //

@@ -1,3 +1,5 @@
+//go:build slow
+
 package lifecycle
 
 import "github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"

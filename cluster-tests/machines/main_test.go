@@ -1,3 +1,5 @@
+//go:build slow
+
 // Package machines tests the packages and the guides, in containers that stand for machines.
 package machines
 

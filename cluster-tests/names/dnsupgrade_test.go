@@ -16,7 +16,7 @@ import (
 // TestDNSThroughUpgradesAndDrain: no DNS query fails during an upgrade, and a
 // POP that drains still answers.
 func TestDNSThroughUpgradesAndDrain(t *testing.T) {
-	needs.Declare(t, needs.Machine) // an old process waits 250 ms for the query of a TCP client
+	needs.Declare(t, needs.Quiet) // an old process waits 250 ms for the query of a TCP client
 	b := harness.StartBackend(t, "sa-1", "sa")
 	p := harness.StartPOP(t, []harness.Row{b.Row()}, harness.WithDNS, harness.NoHealthChecks, harness.NoAffinity)
 	var over atomic.Bool

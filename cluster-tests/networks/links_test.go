@@ -1,3 +1,5 @@
+//go:build slow
+
 package networks
 
 import (
@@ -19,7 +21,7 @@ import (
 // TestEarlyDataReachesOneBackend: the link is open before the first client. A request that was sent
 // early goes on to the next backend if the other POP refuses it, but not if that POP falls silent.
 func TestEarlyDataReachesOneBackend(t *testing.T) {
-	needs.Declare(t, needs.Machine) // a request must come before the link counts as silent, after 1 s
+	needs.Declare(t, needs.Quiet) // a request must come before the link counts as silent, after 1 s
 	m := harness.NewMesh(t, 2, harness.NoHealthChecks, harness.NoAffinity, "EDGEPROXY_LOG_LEVEL=debug", "EDGEPROXY_CONNECT_TIMEOUT_MS=1000")
 	sa, us := m.POPs[0], m.POPs[1]
 	app := func(name string) string {

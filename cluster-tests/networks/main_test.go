@@ -1,3 +1,5 @@
+//go:build slow
+
 // Package networks tests the ways between POPs: links, NAT, distance, WireGuard and Kubernetes.
 package networks
 

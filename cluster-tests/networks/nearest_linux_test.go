@@ -1,3 +1,5 @@
+//go:build slow
+
 package networks
 
 import (
@@ -98,7 +100,7 @@ func TestTwoCoasts(t *testing.T) {
 
 // TestNearCoastAgainstHAProxy compares the time to the first byte with that of HAProxy, which has the far POP as a backup.
 func TestNearCoastAgainstHAProxy(t *testing.T) {
-	needs.Declare(t, needs.Root, needs.Debian("haproxy"), needs.Machine)
+	needs.Declare(t, needs.Root, needs.Debian("haproxy"), needs.Quiet)
 	pops := coasts(t, [2]string{"east", "us-east"}, [2]string{"west", "us-west"})
 	far, near := pops[0], pops[1]
 	waitForExplanation(t, near, `west +us-west +0 +0 ms .*\neast +us-east `)

@@ -144,7 +144,7 @@ func TestLossWarning(t *testing.T) {
 
 // TestLossWarningInAnswer: the command that makes such a change prints the warning, too.
 func TestLossWarningInAnswer(t *testing.T) {
-	needs.Declare(t, needs.Machine) // the answer waits only a second for the history
+	needs.Declare(t, needs.Quiet) // the answer waits only a second for the history
 	p := harness.StartPOP(t, harness.StartBackends(t, "sa", "us", "eu", "ap", "af"), harness.NoHealthChecks)
 	p.MustRun(t, "backend", "enable", "us-1") // after that, the POP has counted all five
 	warnings := harness.ExpectOutput(t, p, "backend remove sa-1 eu-1 ap-1 af-1", "removed")

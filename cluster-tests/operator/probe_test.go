@@ -29,7 +29,7 @@ func runProbe(t *testing.T, p *harness.POP, args ...string) (code int, rows []pr
 
 // TestProbeOfServices: the probe names the backend of each kind of service, or the step that fails.
 func TestProbeOfServices(t *testing.T) {
-	needs.Declare(t, needs.Machine) // after 1.5 s the probe takes a backend for silent
+	needs.Declare(t, needs.Quiet) // after 1.5 s the probe takes a backend for silent
 	p := harness.StartPOP(t, nil, harness.NoHealthChecks, "EDGEPROXY_HTTP_ADDR=off")
 	site := func(status int) net.Addr {
 		s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))

@@ -100,7 +100,7 @@ func TestDrainDeadline(t *testing.T) {
 // TestSecondSignalEndsTheDrain: a later signal ends the drain at once. One
 // right after the first does not, because timeout(1) sends two.
 func TestSecondSignalEndsTheDrain(t *testing.T) {
-	needs.Declare(t, needs.Machine) // the first two signals must arrive within a moment
+	needs.Declare(t, needs.Quiet) // the first two signals must arrive within a moment
 	p := harness.StartPOP(t, harness.StartBackends(t, "sa"), "EDGEPROXY_DRAIN_SECS=600")
 	open := p.ConnectToBackend(t, "")
 	p.Signal(t, syscall.SIGTERM)

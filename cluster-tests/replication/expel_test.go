@@ -203,7 +203,7 @@ func TestExpelSurvivesKill(t *testing.T) {
 // TestExpelHub: the command also works if it reaches the other POPs only through the expelled one.
 // The POPs have one second for that.
 func TestExpelHub(t *testing.T) {
-	needs.Declare(t, needs.Machine)
+	needs.Declare(t, needs.Quiet)
 	m := harness.PlanMesh(t, 4, "EDGEPROXY_WG=netstack", "EDGEPROXY_SYNC_OVER=overlay", "EDGEPROXY_WG_TOPOLOGY=hub-spoke", "EDGEPROXY_WG_HUBS=hub")
 	for i, name := range []string{"hub", "spoke-1", "spoke-2", "spoke-3"} {
 		m.POPs[i].SetEnv("EDGEPROXY_NODE_ID", name)

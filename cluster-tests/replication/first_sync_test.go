@@ -70,7 +70,7 @@ func askWithoutPassword(t *testing.T, p *harness.POP) (waitUntilGuarded func()) 
 // TestFirstSyncTimers needs the machine, because a POP that has rows waits only five seconds for newer ones.
 // Its cases mostly wait, so they share one turn.
 func TestFirstSyncTimers(t *testing.T) {
-	needs.Declare(t, needs.Machine)
+	needs.Declare(t, needs.Quiet)
 	t.Run("old rows", restartWithOldRows)
 	t.Run("peer that was alone", restartBesidePeerThatWasAlone)
 	t.Run("own seed", startWithOwnSeed)

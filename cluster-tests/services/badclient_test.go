@@ -70,7 +70,7 @@ func TestGarbageHeaders(t *testing.T) {
 // TestSilentClients: a client that must send a PROXY header or a ClientHello is
 // disconnected after 3 s or 10 s if it sends nothing, only a part, or a byte now and then.
 func TestSilentClients(t *testing.T) {
-	needs.Declare(t, needs.Machine)
+	needs.Declare(t, needs.Quiet)
 	const defaultTimeout = "EDGEPROXY_HEADER_TIMEOUT_MS="
 	p := harness.StartPOP(t, harness.StartBackends(t, "sa"), append(harness.TrustProxyHeaders, defaultTimeout)...)
 	_, tlsAddr := startSNIServices(t, harness.NewCA(t), nil, defaultTimeout)

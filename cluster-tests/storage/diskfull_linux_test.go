@@ -116,7 +116,7 @@ func TestFullDiskOfRegistrations(t *testing.T) {
 }
 
 func TestClosingNamesThePOPWithAFullDisk(t *testing.T) {
-	needs.Declare(t, needs.Machine) // a command waits only two seconds for the other POPs
+	needs.Declare(t, needs.Quiet) // a command waits only two seconds for the other POPs
 	d := newDiskTest(t)
 	d.good.MustRun(t, "service", "add", "shop", "--http", "--mode", "tcp", "--wait", "30s")
 	awaitWarning := func(want string) {

@@ -67,7 +67,7 @@ func TestLockedDatabase(t *testing.T) {
 // another process locks the database and a change from another POP waits for
 // the lock.
 func TestStatusOfALockedDatabase(t *testing.T) {
-	needs.Declare(t, needs.Machine)
+	needs.Declare(t, needs.Quiet)
 	m := harness.NewMesh(t, 2, harness.NoHealthChecks)
 	other, p := m.POPs[0], m.POPs[1]
 	other.SQL(t, harness.InsertSQL(harness.StartBackend(t, "sa-1", "sa").Row()))

@@ -1,3 +1,5 @@
+//go:build slow
+
 package webapps
 
 import (
@@ -84,7 +86,7 @@ func atOnce(t *testing.T, n int, do func(i int) error) {
 }
 
 func TestCacheAsksOnceForACrowd(t *testing.T) {
-	needs.Declare(t, needs.Machine) // a request waits for another one for only 5 s
+	needs.Declare(t, needs.Quiet) // a request waits for another one for only 5 s
 	const crowd = 200
 	p := startCachingPOP(t)
 	var cold, private atomic.Int64

@@ -1,3 +1,5 @@
+//go:build slow
+
 package webapps
 
 import (
@@ -162,7 +164,7 @@ func slowestHomePage(t *testing.T, client *http.Client) (slowest time.Duration) 
 
 // TestSlowClientsDelayNobody: four workers serve the home page beside 200 paused uploads and downloads, which all arrive.
 func TestSlowClientsDelayNobody(t *testing.T) {
-	needs.Declare(t, needs.Root, needs.Machine, needsGunicorn)
+	needs.Declare(t, needs.Root, needs.Quiet, needsGunicorn)
 	for place := range places {
 		t.Run(place, func(t *testing.T) {
 			s := startWebsite(t, place, fourWorkers(t), "--hard", "4")
@@ -195,7 +197,7 @@ func TestMemoryOfSlowClients(t *testing.T) {
 
 // TestSiteRecoversFromOverload: four workers can serve 20 requests a second, and get 100 for 15 s.
 func TestSiteRecoversFromOverload(t *testing.T) {
-	needs.Declare(t, needs.Root, needs.Machine, needsGunicorn)
+	needs.Declare(t, needs.Root, needs.Quiet, needsGunicorn)
 	recoverFromOverload(t, "through")
 }
 

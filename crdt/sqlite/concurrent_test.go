@@ -79,6 +79,7 @@ func TestOtherProcessIsNotLockedOut(t *testing.T) {
 
 // TestConcurrentCalls calls all methods at the same time.
 func TestConcurrentCalls(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	p, q := newPop(t, newPath(t), "sa"), newPop(t, newPath(t), "us")
 	var wg sync.WaitGroup

@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // After kill -9 or on a full disk, a write is either complete or absent.
@@ -18,6 +20,7 @@ import (
 // TestKilled: after a process is killed at any moment, all acknowledged writes are there,
 // and of the last one both rows or none.
 func TestKilled(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	path := newPath(t)
 	next := 0

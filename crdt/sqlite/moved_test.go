@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // TestMovedFile: what a program writes into a file that was moved over the database, while the old
@@ -103,6 +105,7 @@ func TestMovedOverThenHistoryRead(t *testing.T) {
 // TestMovedOverThenVerified: a verification finds another file under the name, beside the old log.
 // It fails, and the new file keeps its rows.
 func TestMovedOverThenVerified(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	for name, call := range map[string]func(s *Store) error{
 		"Verify":    func(s *Store) error { _, err := s.Verify(t.Context()); return err },

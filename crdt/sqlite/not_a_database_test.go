@@ -13,6 +13,7 @@ import (
 )
 
 func TestVanishedAndPutBack(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	for _, settled := range []bool{false, true} {
 		t.Run(fmt.Sprintf("the same file, settled %v", settled), func(t *testing.T) {

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // waitNotice waits for a notice. It returns false if the channel was closed.
@@ -33,6 +35,7 @@ func drainNotices(notices <-chan struct{}) {
 // TestNotices: commits of another process, and a replaced or deleted file, cause notices,
 // also through a symbolic link. Changes of other files do not.
 func TestNotices(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	real := newPath(t)
 	path := filepath.Join(t.TempDir(), "link.db")

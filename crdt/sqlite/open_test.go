@@ -9,6 +9,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 func TestOpenCreatesTheFile(t *testing.T) {
@@ -166,6 +168,7 @@ func TestOpenRefuses(t *testing.T) {
 // TestOpenOfATruncatedFile: Open does not panic or return part of the rows, and keeps the
 // rest of the file for a manual recovery.
 func TestOpenOfATruncatedFile(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	whole := newPath(t)
 	s := openStore(t, whole)

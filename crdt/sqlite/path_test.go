@@ -5,9 +5,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 func TestOpenOfOddNames(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	for _, name := range []string{
 		"with space.db", "what?.db", "mode?mode=memory", "100%.db", "%41.db", "#1.db", "a&b=c.db", ":memory:", "naïve.db", "file:x.db", "'q\".db", "new\nline.db",

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 func TestPollNoticesOtherProcesses(t *testing.T) {
@@ -251,6 +253,7 @@ func TestTouchedFile(t *testing.T) {
 
 // TestLockedByAnotherProcess: with a write-ahead log, reads continue during any write.
 func TestLockedByAnotherProcess(t *testing.T) {
+	needs.Slow(t)
 	for _, lock := range []string{"BEGIN IMMEDIATE", "BEGIN EXCLUSIVE"} {
 		t.Run(lock, func(t *testing.T) {
 			s := openStore(t, newPath(t))
@@ -295,6 +298,7 @@ func TestLockedAgainstReaders(t *testing.T) {
 
 // TestOpenWaitsForAWriter: Open succeeds if the writer finishes soon.
 func TestOpenWaitsForAWriter(t *testing.T) {
+	needs.Slow(t)
 	for _, lock := range []string{"BEGIN IMMEDIATE", "BEGIN EXCLUSIVE"} {
 		path := makeFile(t, newPath(t), "a")
 		other := startProcess(t, "obey", path)
@@ -322,6 +326,7 @@ func TestOpenWaitsForAWriter(t *testing.T) {
 // TestReplacedByALockedFile: the old rows stay readable if possible, the error names the
 // reason, and the next Poll tries again.
 func TestReplacedByALockedFile(t *testing.T) {
+	needs.Slow(t)
 	s := openStore(t, makeFile(t, newPath(t), "old"))
 	next := makeFile(t, s.path+".new", "new")
 	other := startProcess(t, "obey", next)

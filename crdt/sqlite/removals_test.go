@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 const (
@@ -139,6 +140,7 @@ func TestARowWithAllColumnsInUseCanBeRemoved(t *testing.T) {
 }
 
 func TestANoteOutlastsARestartAndEndsWithTheNextChangeOfItsApp(t *testing.T) {
+	needs.Slow(t)
 	const addBackend = "INSERT INTO backends (id, app) VALUES ('%[1]s-1', '%[1]s')"
 	for _, endedAt := range []string{"a", "b", "after a day"} {
 		pops := newPOPsWithDB(t, "a", "b")

@@ -71,6 +71,7 @@ func wantUsable(t *testing.T, s *Store, rows ...string) {
 // TestMovedOver: exactly the rows of the new file are read, whatever the old log contains
 // and whichever program wrote the new file.
 func TestMovedOver(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	for _, settled := range []bool{false, true} {
 		for name, make := range map[string]func(t *testing.T, path string, ids ...string) string{"by hand": makeFile, "backup": backup} {
@@ -186,6 +187,7 @@ func TestMovedOverWithItsLog(t *testing.T) {
 }
 
 func TestMovedOverAgainAndAgain(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	s := withRows(t, false)
 	for i := range 20 {

@@ -81,6 +81,7 @@ func TestRestamp(t *testing.T) {
 // TestTimeGoesBack: if mesh time goes back, all POPs can still write rows with later
 // timestamps, and the history of these writes does not wait either.
 func TestTimeGoesBack(t *testing.T) {
+	needs.Slow(t)
 	now := wall() + hour
 	p, q := newPop(t, newPath(t), "sa"), newPop(t, newPath(t), "us")
 	for _, each := range []*pop{p, q} {

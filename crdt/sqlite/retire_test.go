@@ -7,6 +7,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/crdt/crdttest"
 	"github.com/edgeproxy/edgeproxy/internal/retirement"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 func endedOrigin(i int) crdt.Origin {
@@ -28,6 +29,7 @@ func withRetiredPOPs(t *testing.T, n int) *pop {
 }
 
 func TestWornFileKeepsEveryHeadAndFewOrigins(t *testing.T) {
+	needs.Slow(t)
 	const ended = 19_000
 	p := withRetiredPOPs(t, ended)
 	p.restart(t, true, func() {})

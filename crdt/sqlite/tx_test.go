@@ -144,6 +144,7 @@ func wantUnchanged(t *testing.T, s *Store, want ...string) {
 }
 
 func TestWriteRollsBack(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	mine := errors.New("mine")
 	for name, c := range map[string]struct {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"pgregory.net/rapid"
 )
 
@@ -54,6 +55,7 @@ const colours = "SELECT group_concat(id || '=' || ifnull(country, '') || '=' || 
 // neither, and that writes the same rows at random. After an upgrade, it shows the same
 // content.
 func TestNewerPOPs(t *testing.T) {
+	needs.Slow(t)
 	n := 0
 	checkProperty(t, func(t testing.TB, r *rapid.T) {
 		if n++; testing.Short() && n > 3 || n > 10 { // each check opens three files
@@ -124,6 +126,7 @@ func unknownRecord(table, id string, seq uint64, size int) crdt.Record {
 // TestUnknownTableLimits: records of unknown tables are limited in size and in number of
 // tables, and the error names the limit. Records of undeclared tables are refused.
 func TestUnknownTableLimits(t *testing.T) {
+	needs.Slow(t)
 	p := newPop(t, newPath(t), "sa")
 	apply := func(declared bool, records ...crdt.Record) crdt.Applied {
 		t.Helper()

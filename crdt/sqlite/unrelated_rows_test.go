@@ -7,6 +7,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/internal/conflicts"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 const (
@@ -60,6 +61,7 @@ func meetInEachOrder(t *testing.T, start func(t *testing.T) (mesh, other *pop), 
 }
 
 func TestFirstFileAgainstRemovals(t *testing.T) {
+	needs.Slow(t)
 	guards := []string{addDB, addPrivate, addRule("rule", "db", "NULL")}
 	removeGuards := []string{removeDB, "DELETE FROM options", "DELETE FROM client_rules"}
 	const allGuards = "db rule services/db/restrict_private"
@@ -101,6 +103,7 @@ func TestFirstFileAgainstRemovals(t *testing.T) {
 
 // TestBackendOfAFirstFileKeepsItsOptions: the backend's tombstone has gone before that of its option.
 func TestBackendOfAFirstFileKeepsItsOptions(t *testing.T) {
+	needs.Slow(t)
 	const option = "INSERT INTO options VALUES ('backends/a/restrict_php', 'unix:/run/php.sock')"
 	meetInEachOrder(t, func(t *testing.T) (mesh, other *pop) {
 		mesh = newPOPWithFirstFile(t, "lisbon", wall, option)
@@ -115,6 +118,7 @@ func TestBackendOfAFirstFileKeepsItsOptions(t *testing.T) {
 
 // TestSiteOfAnotherMeshKeepsItsRoutes: the history of the old mesh has the removal of each of them.
 func TestSiteOfAnotherMeshKeepsItsRoutes(t *testing.T) {
+	needs.Slow(t)
 	const routes = "/ allow=DE\n/public allow=off"
 	site := []string{"INSERT INTO services (app, sni) VALUES ('db', 'x.test')", "INSERT INTO options VALUES ('services/db/restrict_routes', '" + routes + "')"}
 	for name, firstFile := range map[string][]string{"by commands": nil, "by a first file": site} {
@@ -153,6 +157,7 @@ func TestOutdatedRowAtANewPOPIsRemoved(t *testing.T) {
 
 // TestTwoFirstFilesBringTheirGuard: two machines from one script have met each other before the mesh.
 func TestTwoFirstFilesBringTheirGuard(t *testing.T) {
+	needs.Slow(t)
 	meetInEachOrder(t, func(t *testing.T) (mesh, other *pop) {
 		mesh = newPOPWithFirstFile(t, "lisbon", wall, addDB)
 		mesh.run(removeDB)

@@ -17,6 +17,7 @@ import (
 	"github.com/maxmind/mmdbwriter/mmdbtype"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // allSchemas is a small file with a bit of everything, for tests that damage it.
@@ -143,6 +144,7 @@ func try(t testing.TB, data []byte, addrs []netip.Addr, table *geo.Table) {
 }
 
 func TestFlippedBytes(t *testing.T) {
+	needs.Slow(t)
 	data, table := allSchemas(t), countryTable(t, nil)
 	for i := range data {
 		good := data[i]

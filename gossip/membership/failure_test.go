@@ -10,6 +10,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // globalNetwork has round trips of 350 ms and 2 % loss between all nodes.
@@ -19,6 +20,7 @@ var globalNetwork = memnet.Config{Latency: 175 * time.Millisecond, Jitter: 10 * 
 // probes in a random order that has no seed, and up to 2 % of the detections in a large mesh take
 // longer than these limits. So they are for the median of several. -v prints the times.
 func TestFailureDetection(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	for count, within := range map[int]time.Duration{3: 13 * time.Second, 10: 14 * time.Second, 30: 17 * time.Second} {
 		t.Run(fmt.Sprint(count), func(t *testing.T) {
@@ -79,6 +81,7 @@ func timeToDetect(t *testing.T, dead *node, peers []*node) time.Duration {
 
 // After a partition, however long, all nodes are in one mesh again within 10 s.
 func TestPartitionHeals(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	for name, side := range map[string][]int{"one apart": {4}, "two and three": {3, 4}, "the seed apart": {0}} {
 		for _, length := range []time.Duration{10 * time.Second, 5 * time.Minute} {
@@ -151,6 +154,7 @@ func TestKilledNodeIsFoundAgain(t *testing.T) {
 // If one connection fails in one direction, the two nodes stay in the mesh, because others reach
 // both.
 func TestOneWayLine(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	bubble(t, memnet.Config{Latency: 80 * time.Millisecond, Seed: 3}, func(t *testing.T, net *memnet.Net) {
 		nodes := startMesh(t, net, 5, membership.Timing{})

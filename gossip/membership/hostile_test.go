@@ -46,6 +46,7 @@ func badPadding() []byte {
 // Invalid packets and streams, with and without the key, must not crash the process, end the
 // membership or flood the log.
 func TestHostilePackets(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	a := start(t, membership.Config{Node: "a", Keys: [][]byte{key(1)}, Timing: fastTiming})
 	b := start(t, membership.Config{Node: "b", Keys: [][]byte{key(1)}, Timing: fastTiming, Join: []string{a.Addr().String()}})

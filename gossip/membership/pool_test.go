@@ -122,6 +122,7 @@ func TestForgetEverywhereAndReturn(t *testing.T) {
 // A live member that is pruned, by serf's own tools or because it came back during the seconds that
 // a prune takes, is listed again on all nodes.
 func TestForgottenAlive(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	bubble(t, memnet.Config{Seed: 1}, func(t *testing.T, net *memnet.Net) {
 		nodes := startMesh(t, net, 4, membership.Timing{})
@@ -144,6 +145,7 @@ func TestForgottenAlive(t *testing.T) {
 
 // A node that came back to one part of the mesh, while the other part pruned it, is listed again.
 func TestForgottenElsewhere(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	bubble(t, memnet.Config{Seed: 1}, func(t *testing.T, net *memnet.Net) {
 		nodes := startMesh(t, net, 5, membership.Timing{})
@@ -228,6 +230,7 @@ func TestKeyChange(t *testing.T) {
 }
 
 func TestWrongKeyGetsNowhere(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	a, _, _ := startThree(t, membership.Config{Keys: [][]byte{key(1)}})
 	for name, keys := range map[string][][]byte{"thief": {key(9)}, "naked": nil} {
@@ -306,6 +309,7 @@ func TestLeaveThatAFullExchangeOvertakes(t *testing.T) {
 }
 
 func TestLeaveWithEndedContext(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	a, b, c := startThree(t, membership.Config{})
 	ctx, cancel := context.WithCancel(t.Context())

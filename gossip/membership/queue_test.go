@@ -11,11 +11,13 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // TestSimultaneousTagsAreAllSent: no update is lost at its own node, also if all have the same length and
 // only a few fit into a packet.
 func TestSimultaneousTagsAreAllSent(t *testing.T) {
+	needs.Slow(t)
 	bubble(t, memnet.Config{}, func(t *testing.T, net *memnet.Net) {
 		nodes := startMesh(t, net, 5, membership.Timing{PushPull: time.Hour})
 		for round := range 200 {

@@ -9,10 +9,12 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // Serf's own agent can join, read members and tags, send events and queries, and leave.
 func TestSerfAgent(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	bin, err := exec.LookPath("serf")
 	if err != nil {

@@ -9,10 +9,12 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // A restarted node finds the others by its snapshot, after a crash and after Leave.
 func TestSnapshotFindsTheOthers(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	a := start(t, membership.Config{Node: "a", Timing: fastTiming})
 	cfg := membership.Config{Node: "b", Timing: fastTiming, Join: []string{a.Addr().String()}, Snapshot: filepath.Join(t.TempDir(), "members")}
@@ -54,6 +56,7 @@ func TestSnapshotFindsTheOthers(t *testing.T) {
 }
 
 func TestDamagedSnapshot(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	a := start(t, membership.Config{Node: "a", Timing: fastTiming})
 	noise := make([]byte, 3<<20)

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"pgregory.net/rapid"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // world is a set of POPs in a plane, some of which are down.
@@ -90,6 +92,7 @@ func (w *world) countReached(g map[string]map[string]bool) (n, alive int) {
 // TestConnected checks that the links connect all running POPs, whichever are down, with about Degree
 // links per POP and at most Most.
 func TestConnected(t *testing.T) {
+	needs.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
 		rnd := rand.New(rand.NewPCG(rapid.Uint64().Draw(t, "seed"), 1))
 		w := randomWorld(rapid.IntRange(2, 150).Draw(t, "POPs"), rnd)
@@ -131,6 +134,7 @@ func TestDialsAreBounded(t *testing.T) {
 
 // TestDegree checks the number of links in meshes of different sizes.
 func TestDegree(t *testing.T) {
+	needs.Slow(t)
 	for _, c := range []struct{ n, want int }{{0, 3}, {1, 3}, {8, 3}, {33, 5}, {100, 6}, {1000, 9}, {10_000, 12}} {
 		if got := Degree(c.n); got != c.want {
 			t.Errorf("%d POPs: %d neighbours, want %d", c.n, got, c.want)

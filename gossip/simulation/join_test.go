@@ -6,11 +6,14 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // All POPs of a mesh stop, and start again in random order. In every second round they have lost
 // their known peers and snapshots, and only have one seed, which may start last.
 func TestColdStart(t *testing.T) {
+	needs.Slow(t)
 	simulate(t, defaultNetwork, func(sim *simulation) {
 		all := sim.startMesh(5)
 		for round := range 6 {

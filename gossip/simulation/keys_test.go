@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // A POP with another cluster key that knows all addresses cannot join, and does not disturb the
@@ -53,6 +54,7 @@ func TestWrongKeyStaysAlone(t *testing.T) {
 // The cluster key is changed while POPs write. One POP is off, and starts again before the old key
 // is removed.
 func TestKeyRotation(t *testing.T) {
+	needs.Slow(t)
 	simulate(t, defaultNetwork, func(sim *simulation) {
 		all := sim.startMesh(5)
 		a, e, running := all[0], all[4], all[:4]

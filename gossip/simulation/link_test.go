@@ -6,10 +6,12 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // The link between a and b and all links of e fail repeatedly. c and d are not affected.
 func TestFlappingLink(t *testing.T) {
+	needs.Slow(t)
 	simulate(t, defaultNetwork, func(sim *simulation) {
 		all := sim.startMesh(5)
 		a, b, e := all[0], all[1], all[4]

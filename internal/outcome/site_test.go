@@ -226,6 +226,7 @@ func (w *world) fail(prefix string, status int) {
 }
 
 func TestOutageLastsThroughRestartsUntilItIsAccepted(t *testing.T) {
+	needs.Slow(t)
 	for status, path := range map[int]string{403: "/cart", 500: "/cart", 404: "/"} {
 		w := shop()
 		if w.fail(path, status); !w.until(5*minute, w.warns) {

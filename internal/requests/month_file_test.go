@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // inventedTally has times from about 1 ms to 3 s, and 60 countries.
@@ -57,6 +59,7 @@ func searchMonth(t testing.TB, now time.Time, pops ...*Log) Result {
 }
 
 func TestMonthOfFiftySitesFitsAndMoreLoseTheirOldestHours(t *testing.T) {
+	needs.Slow(t)
 	now := time.Now().Truncate(time.Hour)
 	for sites, isWhole := range map[int]bool{50: true, 70: false} {
 		l := inventedMonth(t, sites, now)

@@ -130,6 +130,7 @@ func TestSmallestLab(t *testing.T) {
 
 // TestInterrupted checks that an interrupted lab still returns its results.
 func TestInterrupted(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	ctx, cancel := context.WithCancel(t.Context())
 	report, err := Run(ctx, Config{Script: mustParse(t, "cut, wait 1h"), Log: zerolog.Nop(), Show: func(r *Report) {

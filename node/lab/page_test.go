@@ -106,6 +106,7 @@ func pageProblem(ctx context.Context, page *api.Client) error {
 }
 
 func TestNewLabHasNoProblemAndLeavesPort80Alone(t *testing.T) {
+	needs.Slow(t)
 	t.Parallel()
 	l := startLab(t)
 	page := l.waitForPage(t, "pop-sa")

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 func TestLayouts(t *testing.T) {
@@ -91,6 +93,7 @@ func TestLinksFlipOneByOne(t *testing.T) {
 
 // If a file breaks, the certificate from before stays in use, and there is a problem.
 func TestBrokenFilesLeaveTheLastGoodOne(t *testing.T) {
+	needs.Slow(t)
 	good, other, rsa := makeCert(t, certOptions{}, "a.example"), makeCert(t, certOptions{}, "a.example"), makeCert(t, certOptions{key: rsaKey()}, "a.example")
 	crt, key := "a.crt", "a.key"
 	for _, tt := range []struct {

@@ -15,6 +15,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 func TestChoice(t *testing.T) {
@@ -134,6 +136,7 @@ func TestAlertForUnknownNames(t *testing.T) {
 // While certificates are replaced, broken and repaired, each client gets one that matches its key,
 // and at the end the last one.
 func TestReplacedUnderHandshakes(t *testing.T) {
+	needs.Slow(t)
 	dir := t.TempDir()
 	writePair(t, dir, "a", makeCert(t, certOptions{}, "a.example"))
 	s := openStore(t, dir)

@@ -15,6 +15,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // serve accepts one connection and calls f with it. done receives the error of f.
@@ -47,6 +49,7 @@ func (p *pop) dialTCP(t testing.TB, to netip.AddrPort) *stackConn {
 }
 
 func TestTransfer(t *testing.T) {
+	needs.Slow(t)
 	a, b := newPOP(t, 1), newPOP(t, 2)
 	connectPeers(t, a, b)
 	for family, at := range b.addrs(80) {
@@ -191,6 +194,7 @@ func TestDialErrors(t *testing.T) {
 }
 
 func TestDeadlinesAndClose(t *testing.T) {
+	needs.Slow(t)
 	a, b := newPOP(t, 1), newPOP(t, 2)
 	connectPeers(t, a, b)
 	hold := make(chan struct{})
@@ -266,6 +270,7 @@ func TestListen(t *testing.T) {
 }
 
 func TestMTU(t *testing.T) {
+	needs.Slow(t)
 	for _, mtu := range []int{minMTU6, 9000, maxMTU} {
 		t.Run(fmt.Sprint(mtu), func(t *testing.T) {
 			with := func(cfg *Config) { cfg.MTU = mtu }

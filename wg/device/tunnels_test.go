@@ -17,6 +17,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/edgeproxy/edgeproxy/wg"
 )
 
@@ -106,6 +107,7 @@ var tunnelTests = map[string]func(t *testing.T, configure func(*Config)){
 }
 
 func TestTunnels(t *testing.T) {
+	needs.Slow(t)
 	for name, test := range tunnelTests {
 		t.Run(name, func(t *testing.T) { test(t, func(*Config) {}) })
 	}
@@ -232,6 +234,7 @@ func testRoamingIsKept(t *testing.T, configure func(*Config)) {
 // TestUnknownPeersGetNoAnswer checks that a device does not answer a peer that it does not know, or
 // that uses a wrong key for it.
 func TestUnknownPeersGetNoAnswer(t *testing.T) {
+	needs.Slow(t)
 	a, b := newPOP(t, 1), newPOP(t, 2)
 	b.serveEcho(t, 80)
 	b.addPeers(t, wg.Peer{Key: newKeys(t).public, AllowedIPs: []netip.Prefix{netip.PrefixFrom(a.v4, 32)}})

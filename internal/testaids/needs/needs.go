@@ -171,9 +171,9 @@ func Check(t testing.TB, needs ...Need) {
 	}
 }
 
-// Slow skips a package's test that takes a second or more, unless -run or EDGEPROXY_TEST is given.
-// Unlike a test that needs Time, it keeps its place among the package's tests, and .ci/run also runs it with the
-// race detector. Call it in the test function itself, where .ci/run finds it.
+// Slow skips a package's test that takes over 0.3 s, unless -run or EDGEPROXY_TEST is given.
+// Unlike a test that needs Time, it keeps its place among the package's tests.
+// Call it in the test function itself, where .ci/run finds it.
 func Slow(t *testing.T) {
 	t.Helper()
 	if chosenLevel() == levelPlain && flag.Lookup("test.run").Value.String() == "" {

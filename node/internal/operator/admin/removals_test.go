@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 const (
@@ -75,6 +77,7 @@ func TestUndoOfARemovalBringsTheGuardBack(t *testing.T) {
 }
 
 func TestConcurrentChangesAreNamed(t *testing.T) {
+	needs.Slow(t)
 	steps := []command{site, backend("w1", "web"), route("/", "allow", office), rule("deny", "all", "web"), rule("deny", banned, ""), addToken("read", "")}
 	pops := setUp{steps: steps}.build(t, "a", "b")
 	const crossed = "the access to web was changed at two POPs at once, by a:7 and b:1"

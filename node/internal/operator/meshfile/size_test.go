@@ -7,12 +7,14 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/operator/meshfile"
 )
 
 // TestNonsenseIsRefusedCheaply counts all allocations, of which the peak is a part.
 func TestNonsenseIsRefusedCheaply(t *testing.T) {
+	needs.Slow(t)
 	for _, parts := range [][3]string{
 		{"[", "1,", "1]"}, {"", "- a\n", ""}, {"services:\n", " a: b\n", ""}, {"dns_records:\n", "- value: 1\n", ""},
 		{"[", `{"value":1,"a":2},`, "1]"}, {"items:\n", "- name: a\n  value: b\n", ""}, // the data of other programs

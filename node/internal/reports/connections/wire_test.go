@@ -11,6 +11,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/internal/requests"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/questions"
@@ -38,6 +39,7 @@ func (e *echo) Send(peer, key string, body []byte) {
 }
 
 func TestQuestionsKeepTheirReleasedBytes(t *testing.T) {
+	needs.Slow(t)
 	ctx, e := t.Context(), &echo{sent: make(chan string, 100)}
 	e.exchange = questions.New(e)
 	router := route.NewRouter(route.NewAffinity(0, 0))

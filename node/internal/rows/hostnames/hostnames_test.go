@@ -139,6 +139,7 @@ func addrIn(r *Resolver) string {
 }
 
 func TestBackendTakesTheAddressThatPasses(t *testing.T) {
+	needs.Slow(t)
 	var z zone
 	r := newResolver(t, &z)
 	addrIn(r)
@@ -232,6 +233,7 @@ func TestBackendsOfANameAreCheckedTogether(t *testing.T) {
 }
 
 func TestServerThatCannotAnswerForIPv6(t *testing.T) {
+	needs.Slow(t)
 	for _, c := range []struct{ how, before, want string }{
 		{"silence", "A 127.0.0.1", "127.0.0.2:5432"},
 		{"failure", "A 127.0.0.1", "127.0.0.2:5432"},

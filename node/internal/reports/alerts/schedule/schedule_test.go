@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/edgeproxy/edgeproxy/node/internal/reports/alerts/schedule"
 )
 
@@ -127,6 +128,7 @@ func (w *world) expect(findings []schedule.Finding, d time.Duration, want string
 }
 
 func TestOutageIsToldOnceWhicheverPOPsFail(t *testing.T) {
+	needs.Slow(t)
 	for pops := 1; pops <= 40; pops += 3 {
 		w, random := newWorld(t, pops), rand.New(rand.NewPCG(uint64(pops), 1))
 		faulty := random.IntN(pops)
