@@ -44,14 +44,6 @@ func (ps Problems) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// err returns ps, or nil if there are no problems. As an error, a nil Problems would not be nil.
-func (ps Problems) err() error {
-	if len(ps) == 0 {
-		return nil
-	}
-	return ps
-}
-
 // maxProblems limits what is reported of one file, because a wrong file could cause 100,000 lines.
 const maxProblems = 20
 
