@@ -107,6 +107,22 @@ func TestCopiesOfADirectory(t *testing.T) {
 	}
 }
 
+// TestPortOfADirectoryAdmitsNoOtherUser: that user would skip the logins of routes. Visitors still come through another POP.
+func TestPortOfADirectoryAdmitsNoOtherUser(t *testing.T) {
+	needs.Declare(t, needs.Root, needs.Time)
+	s := startSite(t, 2)
+	s.publish("www", "--website")
+	addr := harness.FreeAddress(t)
+	s.run("backend", "add", "files", "--app", "www", "--files", s.release("staff", "pay.csv"), "--pop", s.peers[0].Node, "--region", "sa", "--addr", addr)
+	s.waitForBody("/pay.csv", "staff")
+	for user, want := range map[string]string{"0": "staff 200", "65534": "000"} { // 000: no response
+		out, _ := harness.RunTool(harness.WaitTimeout, "", "setpriv", "--reuid", user, "curl", "-qs", "-w", " %{http_code}", "http://"+addr+"/pay.csv")
+		if strings.TrimSpace(out) != want {
+			t.Errorf("the user %s gets %q, want %q", user, out, want)
+		}
+	}
+}
+
 // TestRowsCannotPublishSecrets: rows that another POP writes, and links that move, reach nothing but the roots.
 func TestRowsCannotPublishSecrets(t *testing.T) {
 	needs.Declare(t, needs.Root)
