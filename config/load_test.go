@@ -183,6 +183,7 @@ regions: {eu-west: "53.34,-6.26"}
 		ConnectAttempts: 10, BackendWait: 1500 * time.Millisecond, HeaderTimeout: 1500 * time.Millisecond, HealthCheck: "http path=/health", PanicThreshold: 50, HardMargin: 0.03, IdleTimeout: 365 * 24 * time.Hour, LingerTimeout: time.Second,
 		HTTPIdleTimeout: 620 * time.Second, HTTPBodyTimeout: 90 * time.Second, CacheMB: 512, MemoryMB: 2048, KeepRequests: 24 * time.Hour, LogLevel: "warn", LogFormat: "json", AccessLog: true, RegionOrder: "round-trip", ClientRegion: "country",
 		Countries: map[string]string{"NO": "eu", "BR": "sa"}, Regions: map[string][2]float64{"eu-west": {53.34, -6.26}},
+		hasSecretInFile: true,
 	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)

@@ -2,12 +2,16 @@ package node
 
 import (
 	"context"
+	"errors"
+	"io/fs"
+	"os"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/geo/mmdb"
+	"github.com/edgeproxy/edgeproxy/internal/system/filemode"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/operator/admin"
 	"github.com/edgeproxy/edgeproxy/node/internal/operator/filecheck"
@@ -43,6 +47,9 @@ func OpenFile(ctx context.Context, cfg *config.Config) (*File, error) {
 		return nil, err
 	}
 	countries.SetNetworks(settings.Networks(cfg))
+	if _, err := os.Stat(cfg.DBPath); errors.Is(err, fs.ErrNotExist) {
+		defer filemode.InheritOwner(cfg.DBPath)
+	}
 	store, err := sqlite.Open(ctx, cfg.DBPath)
 	if err != nil {
 		return nil, err

@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/system/filemode"
 )
 
 // Backup writes a consistent copy of the database to a new file and syncs it to disk. The
@@ -36,6 +38,7 @@ func (s *Store) writeBackup(ctx context.Context, from *conn, path string) (err e
 		return fmt.Errorf("cannot back up %s: %w", s.path, err)
 	}
 	defer func() { err = errors.Join(err, removeIfExists(part)) }()
+	filemode.Create(part)
 	if _, err := from.ExecContext(ctx, "VACUUM INTO ?", part); err != nil {
 		return s.explain("back up", err)
 	}
