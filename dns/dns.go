@@ -87,7 +87,7 @@ type Config struct {
 
 	Public    []string       // public zones, which every client may ask: their names are those of the apps
 	FrontDoor FrontDoor      // answers for them
-	Clients   []netip.Prefix // clients that may ask for the other names if there are public zones, beside private addresses, POPs and backends
+	Clients   []netip.Prefix // clients that may ask for the other names, beside private addresses, POPs and backends
 }
 
 // Server answers DNS queries about the mesh.

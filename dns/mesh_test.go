@@ -104,6 +104,8 @@ func (p *fakeMesh) addConnections(id string, n int) { p.router.Slots.Inherit(id,
 
 var overlayNetworks = []netip.Prefix{netip.MustParsePrefix("10.50.0.0/16"), netip.MustParsePrefix("fd50:ed9e::/48")}
 
+var everybody = []netip.Prefix{netip.MustParsePrefix("0.0.0.0/0"), netip.MustParsePrefix("::/0")}
+
 // exampleMesh returns a small mesh with an example of everything that can have a name.
 func exampleMesh() *fakeMesh {
 	p := newFakeMesh(Roster{
@@ -138,7 +140,7 @@ func exampleMesh() *fakeMesh {
 
 func newServer(t testing.TB, m Mesh, forward ...netip.AddrPort) *Server {
 	t.Helper()
-	s, err := New(Config{Overlay: overlayNetworks, Forward: forward}, m, zerolog.Nop())
+	s, err := New(Config{Overlay: overlayNetworks, Forward: forward, Clients: everybody}, m, zerolog.Nop())
 	if err != nil {
 		t.Fatal(err)
 	}

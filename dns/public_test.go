@@ -116,10 +116,16 @@ func TestPublicZones(t *testing.T) {
 	}
 }
 
-// TestInternalNamesWithPublicZone checks which clients may ask for internal names if there is a
-// public zone.
-func TestInternalNamesWithPublicZone(t *testing.T) {
-	s := newPublicServer(t)
+func TestOnlyInsidersGetInternalNames(t *testing.T) {
+	private, err := New(Config{Clients: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}}, exampleMesh(), zerolog.Nop())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Run("without a public zone", func(t *testing.T) { checkWhoGetsInternalNames(t, private) })
+	t.Run("with a public zone", func(t *testing.T) { checkWhoGetsInternalNames(t, newPublicServer(t)) })
+}
+
+func checkWhoGetsInternalNames(t *testing.T, s *Server) {
 	for from, want := range map[string]int{
 		"127.0.0.1": dns.RcodeSuccess, "192.168.1.1": dns.RcodeSuccess, "198.51.100.7": dns.RcodeSuccess,
 		s.mesh.(*fakeMesh).roster.Load().POPs[0].Addrs[0].String():            dns.RcodeSuccess,

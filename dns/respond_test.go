@@ -281,7 +281,7 @@ func TestNew(t *testing.T) {
 			t.Errorf("%q: %v", domain, err)
 		}
 	}
-	s, err := New(Config{Domain: "Mesh.Example.net"}, exampleMesh(), newServer(t, exampleMesh()).log)
+	s, err := New(Config{Domain: "Mesh.Example.net", Clients: everybody}, exampleMesh(), newServer(t, exampleMesh()).log)
 	if err != nil {
 		t.Fatal(err)
 	}
