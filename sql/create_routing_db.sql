@@ -13,7 +13,7 @@ CREATE TABLE IF NOT EXISTS backends (
     port INTEGER,             -- 1 to 65535
     healthy INTEGER,          -- 0 or 1; NULL: 1
     weight INTEGER,           -- load balancing weight, higher takes more; NULL or 0: 1
-    soft_limit INTEGER,       -- comfortable number of connections; 0: 1; NULL: the service's, or 1
+    soft_limit INTEGER,       -- comfortable number of connections; 0: 1; NULL: the service's, or 100
     hard_limit INTEGER,       -- greatest number of connections; 0: unlimited; NULL: the service's, or unlimited
     deleted INTEGER DEFAULT 0 -- 1: kept here, out of routing
 );

@@ -113,7 +113,7 @@ func nameInLog(name string) string {
 	return name
 }
 
-// TestNULLsAreDefaults: NULL means healthy 1, weight 1, soft_limit 1,
+// TestNULLsAreDefaults: NULL means healthy 1, weight 1, soft_limit 100,
 // hard_limit unlimited, not deleted.
 func TestNULLsAreDefaults(t *testing.T) {
 	needs.Declare(t, needs.Time)
@@ -122,7 +122,7 @@ func TestNULLsAreDefaults(t *testing.T) {
 	p.Seed(t)
 	p.SQL(t, fmt.Sprintf("INSERT INTO backends (id, region, wg_ip, port, deleted) VALUES ('a', 'sa', '%s', %d, NULL)", a.Addr.Addr(), a.Addr.Port()))
 	p.Start(t)
-	if b := p.Backends(t)["a"]; !b.Healthy || b.Weight != 1 || b.SoftLimit != 1 || b.HardLimit != 0 || b.State != "up" || b.App != "" {
+	if b := p.Backends(t)["a"]; !b.Healthy || b.Weight != 1 || b.SoftLimit != 100 || b.HardLimit != 0 || b.State != "up" || b.App != "" {
 		t.Errorf("a row of NULLs became %+v", b)
 	}
 	open, refused := p.HoldConnections(t, 10)

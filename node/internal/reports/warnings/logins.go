@@ -8,7 +8,6 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
-	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
 	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
@@ -54,47 +53,6 @@ func authorityWarnings(site string, r routes.Route, now time.Time) (all []api.Wa
 		all = append(all, w)
 	}
 	return all
-}
-
-// passedUserHeaders warns of each service at which a private load balancer would let its clients name any user.
-func passedUserHeaders(v *view) (all []api.Warning) {
-	hasUserHeaders := func(s mesh.Service) bool { return len(s.Routes.UserHeaders()) > 0 }
-	if !slices.ContainsFunc(v.snap.Services, hasUserHeaders) { // spares most meshes a walk along all ways at each change
-		return nil
-	}
-	byApp := map[string][]string{}
-	for app := range v.snap.Sites {
-		byApp[app] = ways.UserHeadersOf(v.snap, app).UnlessInner
-	}
-	for site, names := range ways.PassedHeaders(v.snap, byApp) {
-		addrs := v.plainAddrs(v.snap.Service(site))
-		if len(addrs) == 0 {
-			continue
-		}
-		w := api.Warning{App: site, Command: "edgeproxy route set " + shellword.Quote(site) + " /", Text: fmt.Sprintf(
-			"%s: at %s without TLS, clients from loopback and private addresses can name any user in %s", site, Names(addrs), Names(names))}
-		for _, name := range names {
-			w.Command += " --request-header=-" + shellword.Quote(name)
-		}
-		if isOnlyLoopback := len(slices.DeleteFunc(addrs, IsLoopback)) == 0; isOnlyLoopback { // it is probably meant for a front end
-			w.Severity = advice
-		}
-		all = append(all, w)
-	}
-	return all
-}
-
-// plainAddrs returns the addresses at which a service takes requests without TLS.
-func (v *view) plainAddrs(s mesh.Service) (addrs []string) {
-	if !s.Mode.TLS() {
-		addrs = slices.Clone(s.Listen)
-	} else if s.ServePlain {
-		addrs = []string{ways.PlainAddr}
-	}
-	if v.Listener.Serves(v.snap, s.App) {
-		addrs = append(addrs, v.Listener.Addr)
-	}
-	return addrs
 }
 
 // adjustToSites changes a warning about an app's backends by what the sites need from that app.

@@ -16,9 +16,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/backends/health"
 )
 
-// namesUser is a route that names the user of a password to the app api.
-var namesUser = `/ to=api request_header="X-User: {user}" user=ann:$2a$10$` + strings.Repeat("a", 53)
-
 // clientCA returns the word of a route for an authority that expires in some days.
 func clientCA(days int) string {
 	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
@@ -58,38 +55,6 @@ func TestClientAuthorityWarnsBeforeAndAfterItsExpiry(t *testing.T) {
 			p.expectKind(t, "client-authority-expires", c.want)
 		})
 	}
-}
-
-func TestWhichListenersPassAUserHeader(t *testing.T) {
-	const passes = "risk side: at :81 .* X-User . edgeproxy route set side / --request-header=-X-User"
-	for name, c := range map[string]struct{ web, listen, side, want string }{
-		"a route":               {namesUser, ":81", "/a to=api", passes},
-		"beside an exact route": {namesUser, ":81", "/ to=api\n=/ status=404", passes},
-		"for missing files":     {namesUser, ":81", "/a to=files if_missing=api", passes},
-		"loopback":              {namesUser, "127.0.0.1:81", "/a to=api", "advice side: .*"},
-		"no listener":           {namesUser, "", "/a to=api", ""},
-		"another app":           {namesUser, ":81", "/a to=blog", ""},
-		"the remedy":            {namesUser, ":81", "/ request_header=-X-User\n/a to=api", ""},
-		"the remedy ends below": {namesUser, ":81", "/ to=api request_header=-X-User\n/a request_header=off", passes},
-		"a login server":        {"/ to=api forward_auth=sso/ copy_headers=X-User", ":81", "/a to=api", ""},
-	} {
-		t.Run(name, func(t *testing.T) {
-			p, _ := twoPOPs()
-			p.addService("web", ":80", "http", "1.1", "restrict_routes", c.web)
-			p.addService("side", c.listen, "http", "1.1", "restrict_routes", c.side)
-			p.expectKind(t, "user-header-passes", c.want)
-		})
-	}
-}
-
-func TestSiteWithTLSPassesAUserHeaderOnlyAtPort80(t *testing.T) {
-	p, _ := twoPOPs()
-	p.addService("api", "", "http", "1.1")
-	p.rows.Services[0] = row("services", "app", "api", "listen", ":443", "mode", "tls-terminate", "sni", "api.example")
-	p.addService("web", ":81", "http", "1.1", "restrict_routes", namesUser)
-	p.expectKind(t, "user-header-passes", "")
-	p.rows.NamedOptions = append(p.rows.NamedOptions, []any{"services/api/plain", "serve"})
-	p.expectKind(t, "user-header-passes", "risk api: at .*80.*")
 }
 
 func TestOutageOfALoginServerNamesItsSites(t *testing.T) {
