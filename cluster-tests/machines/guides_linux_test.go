@@ -214,7 +214,7 @@ func (s *guideStage) installPackages() {
 // setUpEU does what a script does before its first expose. exposeInTerminal answers the questions instead.
 func (s *guideStage) setUpEU() {
 	s.expect("the package", "eu", installPackage)
-	s.expect("the first POP", "eu", "sudo edgeproxy init --secure --region eu --public-addr 203.0.113.10")
+	s.expect("the first POP", "eu", "sudo edgeproxy init --region eu --public-addr 203.0.113.10")
 }
 
 // growMesh lets us and ap join eu.

@@ -34,7 +34,7 @@ func TestPackages(t *testing.T) {
 		}
 		m.run("grep -x tcp_bbr /usr/lib/modules-load.d/edgeproxy.conf")
 	}
-	token := regexp.MustCompile(`EPX2-\S+`).FindString(eu.run("edgeproxy init --secure --region eu"))
+	token := regexp.MustCompile(`EPX2-\S+`).FindString(eu.run("edgeproxy init --region eu"))
 	us.run("edgeproxy join --region us " + token)
 	us.run("edgeproxy join --region us " + token) // as a playbook does
 	eu.run("edgeproxy service add web --listen :8000")

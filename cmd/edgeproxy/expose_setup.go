@@ -21,8 +21,8 @@ func (e *exposeCommand) isNewMachine(cmd *cobra.Command) bool {
 // is for the result.
 func (e *exposeCommand) offerMesh(cmd *cobra.Command) error {
 	errNotSetUp := errors.New("this machine is not set up; first run one of these commands:" +
-		"\n  sudo edgeproxy init --secure    # begins a new secured mesh" +
-		"\n  sudo edgeproxy join TOKEN       # joins a mesh that you have")
+		"\n  sudo edgeproxy init          # begins a new secured mesh" +
+		"\n  sudo edgeproxy join TOKEN    # joins a mesh that you have")
 	if !isTerminal(cmd.InOrStdin()) {
 		return errNotSetUp
 	}

@@ -38,6 +38,7 @@ To join by a seed address instead, use "edgeproxy serve --join HOST:PORT".`,
 	}
 	s.addFlags(cmd.Flags())
 	cmd.Flags().BoolVar(&s.answers.BehindNAT, "behind-nat", false, "for a machine that POPs and clients cannot reach: it connects to the other POPs itself, so that they can use its backends")
+	cmd.Flag("listen").Usage += " (default 0.0.0.0:8080, or none for a secured POP)"
 	cmd.Flag("secure").Usage += " (default the same as the mesh)"
 	return cmd
 }

@@ -36,7 +36,7 @@ func (s *setupCommand) addFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&s.answers.Region, "region", "", "`region` of this machine: us, eu, ap, sa, or a code of your own")
 	fs.StringVar(&s.answers.Name, "name", "", "`name` of this POP, unique in the mesh (default the host name)")
 	fs.StringVar(&s.answers.PublicAddr, "public-addr", "", "IP `address` at which clients and the other POPs reach this machine; sets advertise_addr, and public_addr unless the machine is behind NAT (default guessed)")
-	fs.StringVar(&s.answers.Listen, "listen", "", "`host:port` of the default listener (default 0.0.0.0:8080)")
+	fs.StringVar(&s.answers.Listen, "listen", "", "`host:port` of the default listener")
 	fs.StringVar(&s.answers.PublicZone, "public-zone", "", "`domain` that you delegate to the POPs, so that clients find the nearest one; the same on every machine")
 	fs.BoolVar(&s.answers.Secure, "secure", false, "secure the POP: no default listener, and the API needs a token, so commands need sudo")
 	fs.StringVar(&s.file, "config", setup.DefaultFile, "configuration `file`")
@@ -125,8 +125,7 @@ func (s *setupCommand) ask(cmd *cobra.Command, token setup.Token) error {
 	if err := setup.CheckAnswers(*a); err != nil { // those of the flags, which no question can correct
 		return err
 	}
-	listens := a.Listen != "" && a.Listen != config.Off
-	if a.Secure && listens {
+	if a.Secure && a.Listen != "" && a.Listen != config.Off {
 		return usagef("a secured POP has no default listener: leave out --listen and publish apps with \"edgeproxy service add\", or give --secure=false")
 	}
 	if a.RegionCode() == "" {
@@ -137,11 +136,6 @@ func (s *setupCommand) ask(cmd *cobra.Command, token setup.Token) error {
 		lines := bufio.NewReader(in)
 		for _, q := range s.questions(suggested) {
 			if err := s.askOne(lines, q.text, q.suggested, q.answer); err != nil {
-				return err
-			}
-		}
-		if isDecided := s.forSite || listens || cmd.Flags().Changed("secure"); !isDecided {
-			if err := s.askSecure(lines, token); err != nil {
 				return err
 			}
 		}
@@ -166,26 +160,6 @@ func (s *setupCommand) questions(suggested setup.Answers) []setupQuestion {
 		city,
 		{"Name of this POP, unique in the mesh", suggested.Name, &s.answers.Name},
 		{"IP address at which the other POPs reach this machine", suggested.PublicAddr, &s.answers.PublicAddr},
-	}
-}
-
-// askSecure asks whether the POP is secured, until the answer is yes or no. It suggests yes, unless the
-// machine joins a mesh that is not secured.
-func (s *setupCommand) askSecure(in *bufio.Reader, token setup.Token) error {
-	suggested := "yes"
-	if len(token.Seeds) > 0 && !token.Secure {
-		suggested = "no"
-	}
-	for {
-		answer := ""
-		if err := s.askOne(in, "Secured POP (apps need a service to be reachable, commands need sudo)", suggested, &answer); err != nil {
-			return err
-		}
-		if answer = strings.ToLower(cmp.Or(answer, suggested)); strings.HasPrefix("yes", answer) || strings.HasPrefix("no", answer) {
-			s.answers.Secure = answer[0] == 'y'
-			return nil
-		}
-		s.cli.printStderr("answer yes or no")
 	}
 }
 
