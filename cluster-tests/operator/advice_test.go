@@ -22,11 +22,11 @@ func TestWarnsOfWhatWasNotMeant(t *testing.T) {
 	}
 	says("", "backend", "add", "known", "--region", "eu", "--addr", b.Addr.String())
 	says("region uss has no POP", "backend", "add", "typo", "--region", "uss", "--addr", b.Addr.String())
-	says("edgeproxy backend drain b", "backend", "set", "b", "--weight", "0")
-	says("weight 0 counts as 1", "check")
+	says("edgeproxy backend drain", "backend", "set", "b", "--weight", "0")
 	says("", "backend", "set", "b", "--weight", "2")
 	p.SQL(t, "UPDATE backends SET weight=0 WHERE id='known'")
 	p.ExpectLog(t, "weight 0 counts as 1", "known")
+	says("weight 0 counts as 1", "status")
 
 	says("8.8.8.8 (US, region us) is refused by this POP's deny_clients", "explain", "8.8.8.8")
 	says("73.5.1.8 (US, region us) goes to b", "explain", "73.5.1.8")

@@ -63,7 +63,7 @@ func (a *appCorrection) isMeantLiterally(succeeded bool) bool {
 
 // remover returns the command that frees the name or address that the typed command has taken, or "" if there is none.
 func (a *appCorrection) remover() string {
-	if writesService := a.typed.name == "service add" || a.typed.name == "service set"; writesService && a.argumentIsHost() {
+	if a.typed.name == "service add" && a.argumentIsHost() {
 		return "service remove"
 	}
 	return map[string]string{"backend add": "backend remove", "token add": "token revoke", "alert add": "alert remove"}[a.typed.name]
@@ -86,9 +86,6 @@ func (a *appCorrection) advice(shell *shellWriter, succeeded bool) []string {
 		removal = shell.format(a.typed.sibling(a.remover())) + "; " // with &&, a second attempt would stop here
 	}
 	lines := []string{"if you meant the site: " + removal + shell.format(line)}
-	if addsRule := line.name == "client allow" || line.name == "client deny"; addsRule && succeeded {
-		lines = append(lines, "to remove the rule for the host's name: "+shell.format(a.typed.sibling("client forget", "--app")))
-	}
 	return append(lines, shell.legend()...)
 }
 

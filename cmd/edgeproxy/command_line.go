@@ -53,9 +53,9 @@ func (l typedCommand) firstArgument() int {
 	return slices.IndexFunc(l.words, func(w typedWord) bool { return w.flag == "" })
 }
 
-// sibling returns another command for the same POP and the same first argument. It also keeps the given flags.
-func (l typedCommand) sibling(name string, flags ...string) typedCommand {
-	other, kept := typedCommand{name: name}, append(flags, "--api", "--db", "--config", "--token", "--")
+// sibling returns another command for the same POP and the same first argument.
+func (l typedCommand) sibling(name string) typedCommand {
+	other, kept := typedCommand{name: name}, []string{"--api", "--db", "--config", "--token", "--"}
 	for i, w := range l.words {
 		if i == l.firstArgument() || slices.Contains(kept, w.flag) {
 			other.words = append(other.words, w)

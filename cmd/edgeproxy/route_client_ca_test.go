@@ -25,7 +25,7 @@ func TestOnlyTheCertificateOfAFileIsSent(t *testing.T) {
 			t.Fatal(err)
 		}
 		values := []string{file}
-		if err := new(cli).readAuthorities(values); err != nil || values[0] != base64.StdEncoding.EncodeToString(ca.Leaf.Raw) {
+		if err := readAuthorities(values); err != nil || values[0] != base64.StdEncoding.EncodeToString(ca.Leaf.Raw) {
 			t.Errorf("%s: got %q, %v", name, values, err)
 		}
 	}
@@ -38,7 +38,7 @@ func TestOnlyClientCARejectsALargeFile(t *testing.T) {
 		if err := os.WriteFile(file, []byte(cert+strings.Repeat("#", size-len(cert))), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := new(cli).readAuthorities([]string{file}); (err != nil) != want {
+		if err := readAuthorities([]string{file}); (err != nil) != want {
 			t.Errorf("--client-ca with %d bytes: %v", size, err)
 		}
 		if _, err := readCertificates(file); err != nil {

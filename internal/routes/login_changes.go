@@ -88,20 +88,17 @@ func (d *Decision) routeAt(place Place) Route {
 	return Route{}
 }
 
-// LeftoverExceptions returns the clients that skip the request's first login by an except that old had for a rate limit.
-func (d *Decision) LeftoverExceptions(old *Decision) (clients []string) {
-	if old.Has(LogsIn) { // Guard.Lacks finds new exceptions from those
+// AccidentalExceptions returns the clients that come to skip the route's login by an except that may be meant for its
+// rate limit. old is the route before the change.
+func (r Route) AccidentalExceptions(old Route) (clients []string) {
+	if !r.Has(LogsIn) {
 		return nil
 	}
-	for _, l := range d.Logins {
-		was := old.routeAt(l.from.Place)
-		if was.Has(LogsIn) { // a longer path had turned it off
-			continue
-		}
-		for _, set := range was.Settings["except"] {
-			if slices.Contains(l.from.Settings["except"], set) && !slices.Contains(clients, set) {
-				clients = append(clients, set)
-			}
+	_, isLimited := r.Limit()
+	for _, set := range r.Settings["except"] {
+		isNew := !slices.Contains(old.Settings["except"], set)
+		if isNew && isLimited || !isNew && !old.Has(LogsIn) {
+			clients = append(clients, set)
 		}
 	}
 	return clients

@@ -15,10 +15,6 @@ func loginDifferences(site string, old, now *routes.Decision) (all []effect) {
 	if now.Status >= 400 || now.Guard().Lacks(old.Guard()) { // the path is closed, or differences warns of it
 		return nil
 	}
-	if clients := now.LeftoverExceptions(old); clients != nil {
-		all = append(all, effect{true, "clients from " + join(clients) + " skip the new login at ",
-			", because the rate limit's --except covers logins too; to end that, give the route --except ''"})
-	}
 	servesSame := cmp.Or(old.To, site) == cmp.Or(now.To, site) && old.Status == now.Status && old.Redirect == now.Redirect
 	if route, found := now.WiderLogin(old); found && servesSame {
 		all = append(all, effect{true, "", fmt.Sprintf(" loses its own login, and is now open to all users of the route %s", route)})

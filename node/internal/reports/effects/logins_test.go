@@ -60,24 +60,6 @@ func TestLostLoginWarnsOnlyIfOthersGetIn(t *testing.T) {
 	}
 }
 
-func TestFirstLoginWarnsOfTheExceptionsOfARateLimit(t *testing.T) {
-	const limited, skips = "/hr: {LIMIT, except: [DE, FR]}", "clients from DE skip the new login at the path /hr of wiki, .*"
-	for name, c := range map[string]struct{ old, now, want string }{
-		"two kinds":          {limited, "/hr: {LIMIT, user: ANN, client_ca: CA1, except: [DE, IT]}", skips},
-		"the limit goes":     {limited, "/hr: {USERS, except: DE}", skips},
-		"other exceptions":   {limited, "/hr: {LIMIT, USERS, except: IT}", ""},
-		"at a shorter path":  {limited, limited + ", /: {USERS}", ""},
-		"at a longer path":   {limited, limited + ", /hr/pay: {USERS}", ""},
-		"the path is closed": {limited, "/hr: {LIMIT, USERS, except: DE, status: 410}", ""},
-		"another server":     {"/: {LIMIT, USERS, except: DE}", "/: {LIMIT, STAFF, except: DE}", ""},
-		"an open path ends":  {"/: {USERS, except: DE}, /hr: {forward_auth: off}", "/: {USERS, except: DE}", ""},
-	} {
-		if got := compareRoutes(t, c.old, c.now).Warnings; !matches(c.want, got) {
-			t.Errorf("%s: got %q, want %q", name, got, c.want)
-		}
-	}
-}
-
 func TestWithdrawnLoginNamesTheAppsWithOpenStreams(t *testing.T) {
 	command := regexp.MustCompile(`edgeproxy client end --all-pops --app (\w+)`)
 	for name, c := range map[string]struct{ old, now, apps string }{

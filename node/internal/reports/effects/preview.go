@@ -25,7 +25,6 @@ var conditional = strings.NewReplacer(
 	" can now send ", " could send ",
 	" has no rate limit now", " would have no rate limit",
 	" has another password", " would have another password",
-	" skip the new login ", " would skip the new login ",
 	" refuses these clients", " would refuse these clients",
 	" changes from --mode ", " would change from --mode ",
 	" loses ", " would lose ",
