@@ -225,7 +225,7 @@ func TestUnregister(t *testing.T) {
 // After a failure the agent returns to the preferred POP, but not before retryPreferredAfter.
 func TestReturnToPreferredPOP(t *testing.T) {
 	first, second := newFakePOP(t), newFakePOP(t)
-	pops, err := dialPOPs([]string{first.URL, second.URL}, "")
+	pops, err := dialPOPs(Config{POPs: []string{first.URL, second.URL}})
 	if err != nil {
 		t.Fatal(err)
 	}

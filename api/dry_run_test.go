@@ -18,7 +18,7 @@ var dryRunQueries = []string{
 // The server has no POP, so a handler that tries to write panics.
 func TestEveryWriteRefusesADryRun(t *testing.T) {
 	s := New(Config{}, nil, zerolog.Nop())
-	handler := s.handler()
+	handler := asOwner(Config{}, nil)
 	for _, e := range s.endpoints() {
 		method, path, _ := strings.Cut(e.pattern, " ")
 		if method == http.MethodGet || path == "/api/v1/apply" || path == "/api/v1/query" || path == "/api/v1/confirm" {
@@ -71,7 +71,7 @@ func (f *recordedFile) Apply(_ context.Context, _ []byte, opts ApplyOptions) (Ap
 func TestApplyObeysOrRefusesADryRun(t *testing.T) {
 	for _, query := range append([]string{"dry_run=false"}, dryRunQueries...) {
 		file, rec := &recordedFile{}, httptest.NewRecorder()
-		New(Config{MeshFile: file}, nil, zerolog.Nop()).handler().ServeHTTP(rec, httptest.NewRequest("POST", "/api/v1/apply?"+query, nil))
+		asOwner(Config{MeshFile: file}, nil).ServeHTTP(rec, httptest.NewRequest("POST", "/api/v1/apply?"+query, nil))
 		if file.written != (query == "dry_run=false") || query == "dry_run=true" && rec.Code != http.StatusOK {
 			t.Errorf("%s: written %v, %d %s", query, file.written, rec.Code, rec.Body)
 		}

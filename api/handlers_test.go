@@ -9,8 +9,6 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
-
-	"github.com/rs/zerolog"
 )
 
 // serveRequest returns the response of a server for pop to one request.
@@ -18,7 +16,7 @@ func serveRequest(t *testing.T, pop POP, method, target, body string) *httptest.
 	t.Helper()
 	cfg := Config{Ready: func() []string { return nil }, Metrics: http.NotFoundHandler(), Queries: fixedQueries("[]")}
 	rec := httptest.NewRecorder()
-	New(cfg, pop, zerolog.Nop()).handler().ServeHTTP(rec, httptest.NewRequest(method, target, strings.NewReader(body)))
+	asOwner(cfg, pop).ServeHTTP(rec, httptest.NewRequest(method, target, strings.NewReader(body)))
 	return rec
 }
 
@@ -46,7 +44,7 @@ func TestLongHeartbeat(t *testing.T) {
 // If the client disconnects before the end of the body, the error does not say that the body is too
 // long.
 func TestIncompleteBody(t *testing.T) {
-	handler := New(Config{Metrics: http.NotFoundHandler(), Queries: fixedQueries("[]")}, &fakePOP{}, zerolog.Nop()).handler()
+	handler := asOwner(Config{Metrics: http.NotFoundHandler(), Queries: fixedQueries("[]")}, &fakePOP{})
 	for _, target := range []string{"/api/v1/query", "/api/v1/heartbeat/a", "/api/v1/backends"} {
 		rec := httptest.NewRecorder()
 		handler.ServeHTTP(rec, httptest.NewRequest(http.MethodPost, target, iotest.ErrReader(io.ErrUnexpectedEOF)))

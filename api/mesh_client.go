@@ -91,7 +91,7 @@ func (c *Client) Backup(ctx context.Context, to io.Writer) error {
 	if err != nil {
 		return err
 	}
-	resp, err := c.withTimeout(0).http.Do(req)
+	resp, err := c.withTimeout(0).do(req)
 	if err != nil {
 		return c.requestError(ctx, err)
 	}

@@ -152,7 +152,7 @@ func (c *Client) Query(ctx context.Context, sql string) (QueryAnswer, error) {
 	req, err := c.request(ctx, http.MethodGet, "/api/v1/query", url.Values{"sql": {sql}}, nil)
 	if len(sql) > maxURLQuery {
 		if req, err = c.request(ctx, http.MethodPost, "/api/v1/query", nil, nil); err == nil {
-			req.Body = io.NopCloser(strings.NewReader(sql))
+			req.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(sql)), nil }
 			req.ContentLength = int64(len(sql))
 			req.Header.Set("Content-Type", "application/sql")
 		}

@@ -2,6 +2,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -21,6 +22,10 @@ type RequestSource interface {
 
 func (s *Server) requests(w http.ResponseWriter, r *http.Request) {
 	q, err := parseRequestQuery(r)
+	if errors.Is(err, ErrToken) {
+		writeUnauthorized(w, "")
+		return
+	}
 	var found Requests
 	if err == nil {
 		found, err = s.cfg.Requests.Requests(r.Context(), q)
@@ -36,6 +41,9 @@ func parseRequestQuery(r *http.Request) (*requests.Query, error) {
 	}
 	q, err := requests.ParseQuery(values, time.Now())
 	if t, _ := r.Context().Value(tokenKey{}).(Token); err == nil && t.Role == RoleRead && q.IsPersonal() {
+		if t == anonymous {
+			return nil, ErrToken
+		}
 		return nil, forbiddenError(fmt.Sprintf("the token %s has the role read, which allows only sums by status, backend, time or country, and no filter "+
 			"by ID, host, path or client: use a token with the role requests or admin", t.Name))
 	}

@@ -12,7 +12,7 @@ import (
 // The client can list, set and delete services, with a name that needs escaping.
 func TestServices(t *testing.T) {
 	ctx := t.Context()
-	pop, err := Dial(startAPI(t, Config{}, &fakePOP{services: map[string]Service{}}), "")
+	pop, err := Dial(startAPI(t, Config{Token: "s3cret"}, &fakePOP{services: map[string]Service{}}), "s3cret")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -55,7 +55,7 @@ func (c *Client) Watch(ctx context.Context, from string, f WatchFilter, handle f
 		return err
 	}
 	req.Header.Set("Accept", "application/x-ndjson")
-	resp, err := c.withTimeout(0).http.Do(req)
+	resp, err := c.withTimeout(0).do(req)
 	if err != nil {
 		return streamError(err)
 	}

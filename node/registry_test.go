@@ -25,7 +25,18 @@ import (
 // post sends a body to a POP's API.
 func post(t testing.TB, n *Node, path, body string) (code int, text string) {
 	t.Helper()
-	resp, err := http.Post("http://"+n.Addrs().API+path, "application/json", strings.NewReader(body))
+	return send(t, n, http.MethodPost, path, body)
+}
+
+// send sends a request to a POP's API, with the POP's run token.
+func send(t testing.TB, n *Node, method, path, body string) (code int, text string) {
+	t.Helper()
+	req, err := http.NewRequest(method, "http://"+n.Addrs().API+path, strings.NewReader(body))
+	if err != nil {
+		t.Fatal(err)
+	}
+	req.Header.Set("Authorization", "Bearer "+n.runToken.Token)
+	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -153,17 +164,8 @@ func TestUnregister(t *testing.T) {
 		{"a?registered=true&addr=127.0.0.1:1", 409}, {"a?registered=true&addr=127.0.0.2:2", 409}, {"a?addr=127.0.0.1:2", 400},
 		{"a?registered=yes", 400}, {"static?Registered=true", 400}, {"static?regsitered=true", 400}, {"a?registered=true&addr=x", 400}, {"a?registered=true&addr=[::ffff:127.0.0.1]:2", 204}, {"a?registered=true", 404}, {"static", 204},
 	} {
-		req, err := http.NewRequestWithContext(t.Context(), "DELETE", "http://"+n.Addrs().API+"/api/v1/backends/"+c.query, nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		resp, err := http.DefaultClient.Do(req)
-		if err != nil {
-			t.Fatal(err)
-		}
-		resp.Body.Close()
-		if resp.StatusCode != c.code {
-			t.Errorf("DELETE %s: %d, want %d", c.query, resp.StatusCode, c.code)
+		if code, _ := send(t, n, http.MethodDelete, "/api/v1/backends/"+c.query, ""); code != c.code {
+			t.Errorf("DELETE %s: %d, want %d", c.query, code, c.code)
 		}
 	}
 }

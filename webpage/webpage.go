@@ -1,7 +1,7 @@
 // Package webpage is the web page of a POP, which shows the mesh and changes nothing.
 //
-// The page asks the POP's API for everything, and no other host. It needs the API's token if there is
-// one; its own files are the same for everybody, so they need none.
+// The page asks the POP's API for everything, and no other host. Without a token it shows what
+// the API tells everybody, or asks for one. Its own files are the same for everybody, so they need none.
 package webpage
 
 import (

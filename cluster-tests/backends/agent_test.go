@@ -200,12 +200,8 @@ func TestManyAgents(t *testing.T) {
 	pool := &http.Client{Timeout: harness.WaitTimeout, Transport: &http.Transport{MaxIdleConnsPerHost: 32}}
 	defer pool.CloseIdleConnections()
 	post := func(p *harness.POP, path, body string) int {
-		resp, err := pool.Post("http://"+p.API+path, "application/json", strings.NewReader(body))
-		if err != nil {
-			return 0
-		}
-		resp.Body.Close()
-		return resp.StatusCode
+		resp, _ := p.RequestBy(pool, "POST", path, body) // the code is 0 without a response
+		return resp.Code
 	}
 	began := time.Now()
 	ready := make(chan struct{}, count)

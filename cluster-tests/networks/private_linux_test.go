@@ -29,6 +29,7 @@ until $user /etc/ep healthcheck && /etc/ep healthcheck --api 127.0.0.1:8181; do 
 step root /etc/ep backend add db-1 --app db --region eu --addr 127.0.0.1:5432
 step user $user /etc/ep backend remove db-1
 step "other address" /etc/ep status --api 127.0.0.1:8181
+rm /var/lib/other/routing.db.token
 step "other address file" env -C /var/lib/other /etc/ep status
 echo "misspelt: 1" >>/etc/edgeproxy/edgeproxy.yaml
 step "invalid settings" /etc/ep backend list

@@ -59,6 +59,8 @@ func TestToken(t *testing.T) {
 		t.Error("the token stands in the log")
 	}
 	p.Env = append(p.Env, "EDGEPROXY_API_TOKEN=")
+	p.MustRun(t, "token", "list") // with the run token
+	harness.RemoveAll(t, p.DB+".token")
 	if code, _, errs := p.Run(t, "status"); code != 1 || !strings.Contains(errs, "requires a token") {
 		t.Errorf("status without the token: %d %q", code, errs)
 	}

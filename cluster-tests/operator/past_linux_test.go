@@ -108,6 +108,7 @@ func TestWebPageOfAMonth(t *testing.T) {
 	for _, width := range []int{1200, 360} {
 		isPhone := width < 500
 		page := harness.OpenBrowser(t, "http://"+s.POPs[0].API+"/", width, isPhone)
+		page.SignIn(s.POPs[0].RunToken())
 		waitForText(page, "sites", "web")
 		page.WaitFor(`sites.get('web').entry.open`, fmt.Sprint(!isPhone))
 		page.Eval(`sites.get('web').entry.open = true`)

@@ -180,6 +180,7 @@ func startEndlessQueries(t *testing.T, p *harness.POP, n int) (hangUp func()) {
 					t.Error(err)
 					return
 				}
+				p.Authorize(r)
 				if a, err := harness.HTTPClient.Do(r); err == nil {
 					a.Body.Close()
 				}

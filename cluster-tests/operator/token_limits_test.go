@@ -30,7 +30,7 @@ func checkAnswer(t *testing.T, p *harness.POP, token, request, body string, code
 	return nil
 }
 
-// TestTokensWithoutAPIToken: a POP that needs no token still limits a request by the token that it has.
+// TestTokensWithoutAPIToken: a POP without api_token limits a request by its token. With an unknown one, it may only read.
 func TestTokensWithoutAPIToken(t *testing.T) {
 	needs.Declare(t, needs.Time)
 	p := harness.NewPOP(t)
@@ -46,8 +46,9 @@ func TestTokensWithoutAPIToken(t *testing.T) {
 		checkAnswer(t, p, revoked, request, rule, 401, "the token ben was revoked at"),
 		checkAnswer(t, p, replaced, request, rule, 401, "it was replaced"),
 		checkAnswer(t, p, admin, request, rule, 201, `"by":"ci"`),
-		checkAnswer(t, p, "", request, rule, 201, ""),
-		checkAnswer(t, p, "the-api-token-of-another-pop", request, rule, 201, ""),
+		checkAnswer(t, p, p.RunToken(), request, rule, 201, ""),
+		checkAnswer(t, p, "the-api-token-of-another-pop", "GET /api/v1/status", "", 200, ""),
+		checkAnswer(t, p, "the-api-token-of-another-pop", request, rule, 401, "token add"),
 	} {
 		if err != nil {
 			t.Error(err)

@@ -54,6 +54,7 @@ func (f *follower) open(ctx context.Context, header ...string) (*http.Response, 
 	if err != nil {
 		return nil, err
 	}
+	f.p.Authorize(req)
 	for _, h := range header {
 		name, value, _ := strings.Cut(h, ": ")
 		req.Header.Set(name, value)

@@ -129,6 +129,8 @@ func TestWebPageOfServices(t *testing.T) {
 	harness.MustRunAt(t, p, "service add web --listen %s --mode tls-terminate --sni localhost --cert self-signed", listen)
 	harness.MustRunAt(t, p, "probe web")
 	page := harness.OpenBrowser(t, "http://"+p.API+"/", 1200, false)
+	waitForText(page, "history-note", "The history needs an admin token")
+	page.SignIn(p.RunToken())
 	for expression, want := range map[string]string{
 		`byID('services').innerText`: "web\tlocalhost\t" + listen + ": 1 problem\tTLS\tself-signed", // only one POP of a machine gets the address
 		`byID('history').innerText`:  "backends <i>-1 added",

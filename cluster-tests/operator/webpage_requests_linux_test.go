@@ -18,6 +18,8 @@ func TestWebPageOfRequests(t *testing.T) {
 	s.Open(t)
 	p, url := s.POPs[0], "http://"+s.POPs[0].API+"/"
 	page := harness.OpenBrowser(t, url, 1200, false)
+	waitForText(page, "requests-note", "role requests or admin")
+	page.SignIn(p.RunToken())
 	waitForText(page, "requests-note", "None. Failed requests are kept for 3 days.") // no date before the mesh began
 	s.Browse(t, 20)
 	harness.PostTo(t, p, "/slow")
@@ -36,6 +38,7 @@ func TestWebPageOfRequests(t *testing.T) {
 	page.SaveScreenshot("requests-light")
 
 	narrow := harness.OpenBrowser(t, url, 360, true)
+	narrow.SignIn(p.RunToken())
 	waitForText(narrow, "requests", id[:8])
 	narrow.Eval(`document.querySelector('#requests button').click()`)
 	waitForText(narrow, "story", id)

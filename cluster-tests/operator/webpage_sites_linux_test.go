@@ -23,6 +23,7 @@ func TestWebPageOfSites(t *testing.T) {
 
 	const unfolded = `[...document.querySelectorAll('[open] > summary > :first-child > bdi')].map(e => e.innerText).join()`
 	page := harness.OpenBrowser(t, "http://"+p.API+"/", 1200, false)
+	page.SignIn(p.RunToken())
 	waitForText(page, "sites", "5 of 5 up", "next 10 % of /api", "sorry fallback of /api", "uploads /uploads", "Slowest paths")
 	page.WaitFor(`[byID('sites').children.length, byID('apps').children.length, byID('other-services').hidden].join()`, "1,0,true")
 	page.WaitFor(unfolded, "web")

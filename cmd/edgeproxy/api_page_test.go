@@ -12,7 +12,7 @@ import (
 )
 
 // apiExample matches a curl command with its method, path and body, and the response below it.
-var apiExample = regexp.MustCompile("(?m)^\\$ curl -s -X (\\w+) localhost:8180(\\S+)(?: -d '(.*)')?\n([^$`]+)")
+var apiExample = regexp.MustCompile("(?m)^\\$ curl -s (?:-H \"\\$AUTH\" )?-X (\\w+) localhost:8180(\\S+)(?: -d '(.*)')?\n([^$`]+)")
 
 // The examples run in order. The values of status depend on the machine, so only its keys and their types count.
 func TestAPIExamplesAreReal(t *testing.T) {

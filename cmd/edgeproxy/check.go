@@ -213,7 +213,7 @@ func (c *cli) runningPOP(cmd *cobra.Command, cfg *config.Config) api.Status {
 	defer cancel()
 	st, err := pop.Status(ctx)
 	if errors.Is(err, api.ErrToken) {
-		c.printStderr("warning: cannot check the running POP: " + withTokenHint(err).Error())
+		c.printStderr("warning: cannot check the running POP: " + err.Error())
 	}
 	if err != nil || st.Node != pop.pop.Node && usesDatabase(cmd, cfg) {
 		return api.Status{}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/probe"
+	"github.com/edgeproxy/edgeproxy/internal/runtoken"
 	"github.com/edgeproxy/edgeproxy/mesh/feed"
 	"github.com/edgeproxy/edgeproxy/node"
 	"github.com/edgeproxy/edgeproxy/node/lab"
@@ -248,6 +249,7 @@ func (p runningPOP) json(t *testing.T) surface {
 	add := func(where string, v any) { s.lines = append(s.lines, jsonKeys(t, where, v)...) }
 	add("an error answers", api.Error{})
 	add("routing.db.pop", api.PopFile{})
+	add("routing.db.token", runtoken.File{})
 	add("edgeproxy run-query reads", node.QueryRequest{})
 	add("edgeproxy run-query prints", node.QueryReply{})
 	for _, x := range exchanges {

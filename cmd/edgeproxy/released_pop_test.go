@@ -17,6 +17,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/runtoken"
 	"github.com/edgeproxy/edgeproxy/node"
 	"github.com/rs/zerolog"
 )
@@ -65,6 +66,7 @@ func (p runningPOP) ask(t *testing.T, method, path, body string) (resp *http.Res
 	if err != nil {
 		t.Fatal(err)
 	}
+	req.Header.Set("Authorization", "Bearer "+runtoken.Read(runtoken.Path(p.db)).Token)
 	if resp, err = http.DefaultClient.Do(req); err != nil {
 		t.Fatal(err)
 	}

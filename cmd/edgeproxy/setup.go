@@ -252,8 +252,8 @@ func describeAccess(c *config.Config) string {
 	}
 	text += "To serve a web site by HTTPS:\n  edgeproxy expose :PORT --host NAME\n"
 	if c.APIToken == "" {
-		return text + fmt.Sprintf("Every user and program of this machine can change the mesh at %s.\n"+
-			"To prevent that, set api_token. A mesh made with --secure has one.\n", c.APIAddr)
+		return text + fmt.Sprintf("Every user of this machine can read the state of the mesh at %s.\n"+
+			"A change needs a token, which \"sudo edgeproxy …\" finds.\n", c.APIAddr)
 	}
 	return text + fmt.Sprintf("The API needs a token, which \"sudo edgeproxy …\" finds. To open the web page:\n"+
 		"  sudo edgeproxy token add NAME    # here: prints a token that can only read\n"+

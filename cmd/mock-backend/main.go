@@ -27,6 +27,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/mockbackend"
 )
 
@@ -48,14 +49,15 @@ func main() {
 
 // settings are the values of the flags.
 type settings struct {
-	port, conns      int
-	region, id, addr string
-	tcp, http        bool
-	register, token  string
-	row              mockbackend.Row
-	callAddr, from   string
-	interval         time.Duration
-	clients          netip.Prefix
+	port, conns        int
+	region, id, addr   string
+	tcp, http          bool
+	register, token    string
+	app                string
+	weight, soft, hard int64
+	callAddr, from     string
+	interval           time.Duration
+	clients            netip.Prefix
 }
 
 const callTimeout = 10 * time.Second
@@ -72,11 +74,11 @@ func parseFlags(args []string, out io.Writer) (s settings, err error) {
 	flags.BoolVar(&s.tcp, "tcp", false, "greet and echo lines of text instead of HTTP")
 	flags.BoolVar(&s.http, "http", false, "with -tcp: answer HTTP requests too; a client that sends nothing is then greeted after a second")
 	flags.StringVar(&s.register, "register", "", "URL of an edgeproxy's API: add this backend to its routing database; needs -addr")
-	flags.StringVar(&s.token, "token", "", "with -register: secret of the API, or @file")
-	flags.StringVar(&s.row.App, "app", "myapp", "with -register: name of the app")
-	flags.IntVar(&s.row.Weight, "weight", 1, "with -register: weight")
-	flags.IntVar(&s.row.Soft, "soft", 50, "with -register: soft limit of connections")
-	flags.IntVar(&s.row.Hard, "hard", 100, "with -register: hard limit of connections")
+	flags.StringVar(&s.token, "token", "", "with -register: secret of the API, or @file (default the run token of a POP of this machine)")
+	flags.StringVar(&s.app, "app", "myapp", "with -register: name of the app")
+	flags.Int64Var(&s.weight, "weight", 1, "with -register: weight")
+	flags.Int64Var(&s.soft, "soft", 50, "with -register: soft limit of connections")
+	flags.Int64Var(&s.hard, "hard", 100, "with -register: hard limit of connections")
 	flags.StringVar(&s.callAddr, "call", "", "run as a client: connect to host:port and print which backend answers")
 	flags.StringVar(&s.from, "from", "", "with -call: client address to send in a PROXY header; with a prefix, each connection uses its next address")
 	flags.IntVar(&s.conns, "n", 1, "with -call: number of concurrent connections")
@@ -145,7 +147,7 @@ func run(ctx context.Context, args []string, stdout, out io.Writer) error {
 }
 
 // register adds the backend to the database of an edgeproxy. It reads the token from a file if -token
-// starts with @.
+// starts with @. It leaves a backend that exists already, because an operator may have changed it.
 func register(ctx context.Context, s settings, b server, addr netip.AddrPort) error {
 	token, err := s.token, error(nil)
 	if file, ok := strings.CutPrefix(token, "@"); ok {
@@ -155,9 +157,17 @@ func register(ctx context.Context, s settings, b server, addr netip.AddrPort) er
 		}
 		token = strings.TrimSpace(string(body))
 	}
-	row := s.row
-	row.ID, row.Region, row.Addr = b.ID(), b.Region(), netip.AddrPortFrom(addr.Addr().Unmap(), addr.Port())
-	return mockbackend.Register(ctx, s.register, token, row)
+	pop, err := api.Dial(s.register, token)
+	if err != nil {
+		return fmt.Errorf("-register: %w", err)
+	}
+	defer pop.Close()
+	_, err = pop.CreateBackend(ctx, api.Patch{ID: new(b.ID()), App: &s.app, Region: new(b.Region()),
+		Addr: new(netip.AddrPortFrom(addr.Addr().Unmap(), addr.Port()).String()), Weight: &s.weight, SoftLimit: &s.soft, HardLimit: &s.hard})
+	if err != nil && !errors.Is(err, api.ErrExists) {
+		return fmt.Errorf("cannot register the backend: %w", err)
+	}
+	return nil
 }
 
 // call runs the client once and prints its answers to stdout. With -every it runs the client until ctx

@@ -205,6 +205,7 @@ func (r *labRun) play(ctx context.Context) error {
 	shown := r.testbed.shownPOP()
 	r.say("web page of %s: %s", shown.name, shown.pageURL())
 	r.say("its database: %s", shown.dbPath)
+	r.say("for its requests and history, the page needs: edgeproxy token add me --role admin --api %s", shown.node.Addrs().API)
 	r.say("try the web app: curl -k --haproxy-protocol https://%s", r.testbed.website.addr)
 	trafficCtx, stopTraffic := context.WithCancel(ctx)
 	var g sync.WaitGroup

@@ -35,8 +35,8 @@ async function refreshHistory () {
     note.textContent = changes.length ? '' : 'No changes yet.'
   } catch (err) {
     byID('history').hidden = true
-    note.textContent = err.status === 403
-      ? 'The history needs an admin token, because it can contain addresses of clients. On a POP, “edgeproxy history” shows it.'
+    note.textContent = needsOtherToken(err)
+      ? 'The history needs an admin token, because it can contain addresses of clients. Enter one under “Token”, or run “sudo edgeproxy history” on a POP.'
       : 'The history cannot be read: ' + err.message
   }
 }

@@ -170,6 +170,7 @@ function showChart () {
 }
 
 function signIn () {
+  byID('login-title').textContent = 'This POP needs a token'
   byID('login').hidden = false
   byID('all').hidden = true
   byID('about').textContent = ''
@@ -200,8 +201,9 @@ async function refresh () {
     if (!last) for (const b of load.backends) down.set(b.id, b.state === 'down')
     last = { status, pops, load, hour, services, at: new Date() }
     failures = 0
-    const signedIn = !byID('login').hidden
-    byID('login').hidden = true
+    const wantsToken = byID('enter-token').ariaPressed === 'true'
+    const signedIn = !byID('login').hidden && !wantsToken
+    byID('login').hidden = !wantsToken
     byID('all').hidden = false
     byID('all').classList.remove('old')
     byID('about').textContent = `the mesh as seen from ${status.node}, version ${status.version}`
@@ -341,10 +343,20 @@ byID('pause').addEventListener('click', () => {
   held.splice(0).forEach(showChange)
   refresh()
 })
+byID('enter-token').addEventListener('click', ({ target }) => {
+  if (!byID('all').hidden) { // otherwise the form is all that the page shows
+    target.ariaPressed = byID('login').hidden
+    byID('login').hidden = !byID('login').hidden
+    byID('login-title').textContent = 'See more with a token'
+  }
+  byID('token').focus()
+})
 byID('login').addEventListener('submit', submitted => {
   submitted.preventDefault()
   token = byID('token').value.trim()
   sessionStorage.setItem('token', token)
+  byID('enter-token').ariaPressed = false
+  if (slowAsked !== Infinity) slowAsked = 0
   look()
 })
 window.addEventListener('resize', () => {

@@ -7,6 +7,9 @@ let following // aborts the stream that the page reads
 
 class NoToken extends Error {}
 
+// needsOtherToken says whether a request has failed because the page has no token, or one with too few rights.
+const needsOtherToken = err => err instanceof NoToken || err.status === 403
+
 async function ask (path, signal) {
   const headers = token ? { Authorization: 'Bearer ' + token } : {}
   const answer = await fetch(path, { headers, cache: 'no-store', signal })

@@ -3,7 +3,7 @@
 
 const latestFailures = { failed: 'true' }
 const requestsListed = 5
-const needsRole = 'Single requests and paths need a token with the role requests or admin: “edgeproxy token add NAME --role requests”.'
+const needsRole = 'Single requests and paths need a token with the role requests or admin. Run “sudo edgeproxy token add NAME --role requests” on a POP, and enter the result under “Token”.'
 
 let listed = latestFailures // the parameters of the list
 
@@ -38,7 +38,7 @@ async function refreshRequests () {
     byID('requests-note').textContent = (found.total ? '' : noneNote(parameters, found)) + (more ? `${count(more)} more: “edgeproxy requests” lists them.` : '') + gaps(found)
   } catch (err) {
     showRequests(list, [])
-    byID('requests-note').textContent = err.status === 403 ? needsRole : 'Cannot update the requests: ' + err.message
+    byID('requests-note').textContent = needsOtherToken(err) ? needsRole : 'Cannot update the requests: ' + err.message
   }
 }
 
@@ -99,7 +99,7 @@ async function lookUp (id) {
     const found = await findRequests({ id })
     box.replaceChildren(...(found.requests?.map(story) || [faint('No POP remembers this request. POPs keep only failed and slow requests for long.' + gaps(found))]))
   } catch (err) {
-    box.replaceChildren(element('p', { class: 'bad' }, err.status === 403 ? needsRole : err instanceof NoToken ? 'The POP does not know this token any more.' : err.message))
+    box.replaceChildren(element('p', { class: 'bad' }, needsOtherToken(err) ? needsRole : err.message))
   }
   box.scrollIntoView({ block: 'nearest' })
 }

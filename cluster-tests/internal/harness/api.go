@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/runtoken"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -61,8 +63,8 @@ func (p *POP) RequestBy(client *http.Client, method, path, body string, header .
 	if err != nil {
 		return HTTPResponse{}, err
 	}
-	if p.Token != "" {
-		req.Header.Set("Authorization", "Bearer "+p.Token)
+	if path != "/health" && path != "/ready" {
+		p.Authorize(req)
 	}
 	for _, h := range header {
 		name, value, _ := strings.Cut(h, ": ")
@@ -78,6 +80,28 @@ func (p *POP) RequestBy(client *http.Client, method, path, body string, header .
 	defer resp.Body.Close()
 	b, err := io.ReadAll(resp.Body)
 	return HTTPResponse{resp.StatusCode, string(b)}, err
+}
+
+// Authorize gives a request the token of the POP's owner: Token, or else the run token of a POP without api_token.
+func (p *POP) Authorize(req *http.Request) {
+	if token := cmp.Or(p.Token, p.RunToken()); token != "" {
+		req.Header.Set("Authorization", "Bearer "+token)
+	}
+}
+
+// RunToken returns the run token of a POP without api_token, or else "".
+func (p *POP) RunToken() string {
+	f := runtoken.Read(runtoken.Path(p.DB))
+	if p.Token == "" && f.API != p.APIAddr() { // a POP that cannot write to its disk has the file elsewhere
+		if resp, err := HTTPClient.Get("http://" + ReachableAddr(p.APIAddr()) + "/health"); err == nil {
+			resp.Body.Close()
+			f = runtoken.Read(resp.Header.Get("Edgeproxy-Token-File"))
+		}
+	}
+	if !f.IsLocal {
+		return ""
+	}
+	return f.Token
 }
 
 // MustRequest is Request that ends the test on an error.

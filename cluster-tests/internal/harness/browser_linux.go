@@ -104,6 +104,15 @@ func openTab(t *testing.T, addr string) *websocket.Conn {
 // Open goes to a page.
 func (b *Browser) Open(page string) { b.do("Page.navigate", map[string]any{"url": page}) }
 
+// SignIn gives a POP's web page a token, once the page is loaded.
+func (b *Browser) SignIn(token string) {
+	b.WaitFor(`document.readyState + ' ' + (document.getElementById('all')?.hidden)`, "complete false")
+	b.Eval(`byID('enter-token').click()`)
+	b.TypeText(token)
+	b.PressKey("Enter", 13)
+	b.WaitFor(`byID('login').hidden`, "true")
+}
+
 // AnswerLogins calls login each time that Chromium would ask its user for a password.
 func (b *Browser) AnswerLogins(login func(url string) (name, password string)) {
 	b.login = login

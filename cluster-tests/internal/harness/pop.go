@@ -32,7 +32,7 @@ type POP struct {
 	User      *syscall.Credential // user that it runs as; nil: that of the tests
 	Netns     string              // network namespace; empty: that of the tests
 	container string              // ID of the container that it runs in; empty: a process of the tests
-	Token     string              // for its API
+	Token     string              // for its API; empty: its run token, if it has no api_token
 	Log       *LogBuffer          // output of all its runs
 
 	mesh  *Mesh  // nil if it is in none

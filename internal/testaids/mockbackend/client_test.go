@@ -1,9 +1,6 @@
 package mockbackend
 
 import (
-	"encoding/json"
-	"net/http"
-	"net/http/httptest"
 	"net/netip"
 	"strings"
 	"testing"
@@ -29,31 +26,5 @@ func TestCall(t *testing.T) {
 	}
 	if err := (Call{Addr: testhost.FreeAddress(t), N: 1, Timeout: time.Minute}).Do(t.Context(), &out); err == nil {
 		t.Error("a call to nobody went well")
-	}
-}
-
-// TestRegister checks the request, and that a backend that exists already is no error.
-func TestRegister(t *testing.T) {
-	row := Row{ID: "sa-node-1", App: "myapp", Region: "sa", Addr: netip.MustParseAddrPort("10.50.1.1:8080"), Weight: 2, Soft: 50, Hard: 100}
-	for code, want := range map[int]string{201: "", 409: "", 401: "401 Unauthorized: who are you?"} {
-		srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			var got Row
-			if err := json.NewDecoder(r.Body).Decode(&got); err != nil || got != row || r.URL.Path != "/api/v1/backends" || r.Header.Get("Authorization") != "Bearer secret" {
-				t.Errorf("%s %s %q: %+v, %v", r.Method, r.URL, r.Header, got, err)
-			}
-			w.WriteHeader(code)
-			if code == 401 {
-				_, _ = w.Write([]byte("who are you?\n"))
-			}
-		}))
-		err := Register(t.Context(), srv.URL, "secret", row)
-		srv.Close()
-		if got := ""; err != nil {
-			if got = err.Error(); want == "" || !strings.HasSuffix(got, want) {
-				t.Errorf("%d: %v", code, err)
-			}
-		} else if want != "" {
-			t.Errorf("%d went well", code)
-		}
 	}
 }

@@ -14,7 +14,7 @@
 // When Serve returns, its listener, connections and goroutines have ended. One backend can serve
 // several listeners, which share its counters. The counters can be read at any time.
 //
-// The backends have no TLS and no health checks. Register adds a backend to a mesh.
+// The backends have no TLS and no health checks.
 package mockbackend
 
 import (

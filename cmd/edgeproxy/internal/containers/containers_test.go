@@ -141,6 +141,8 @@ func (m *machine) servePOP(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewDecoder(r.Body).Decode(&body)
 	m.locked(func() {
 		switch id := path.Base(r.URL.Path); {
+		case r.URL.Path == "/health":
+			return
 		case strings.Contains(r.URL.Path, "/checks/"):
 			_ = json.NewEncoder(w).Encode(m.settings)
 			return

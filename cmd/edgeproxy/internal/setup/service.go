@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"syscall"
 
@@ -72,4 +73,17 @@ func RunningService() api.PopFile {
 		return api.PopFile{}
 	}
 	return pop
+}
+
+// ServiceDatabases returns the paths that the database of this machine's service can have: that of its unit, and
+// that of its configuration file.
+func ServiceDatabases() []string {
+	m, err := Open(DefaultFile)
+	if err != nil || m.database() == serviceData {
+		return []string{serviceData}
+	}
+	if filepath.IsAbs(m.database()) {
+		return []string{serviceData, m.database()}
+	}
+	return []string{serviceData, filepath.Join(filepath.Dir(serviceData), m.database())}
 }

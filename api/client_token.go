@@ -1,0 +1,120 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/internal/runtoken"
+)
+
+// tokenFileHeader is in the response to GET /health of a POP without api_token. It has the path of the
+// POP's token file, escaped as in a URL.
+const tokenFileHeader = "Edgeproxy-Token-File"
+
+// LocalTokens says where a client that was given no token looks for one. Only a POP with api_token needs
+// this, because any other names its token file itself.
+type LocalTokens struct {
+	Databases []string // of POPs of this machine; the client sends the run token of the one that has its address
+	Fallback  string   // is sent if no token file names the client's address
+}
+
+// SetLocalTokens must be called before the first request.
+func (c *Client) SetLocalTokens(local LocalTokens) { c.local = local }
+
+// do sends a request with the client's token. After status 401 it looks for the token again, and repeats the
+// request if it finds another one, because the POP may have restarted.
+func (c *Client) do(req *http.Request) (*http.Response, error) {
+	if path := strings.TrimPrefix(req.URL.Path, c.baseURL.Path); path == "/health" || path == "/ready" {
+		return c.http.Do(req)
+	}
+	first, err := c.withToken(req)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := c.http.Do(first)
+	if err != nil || resp.StatusCode != http.StatusUnauthorized {
+		return resp, err
+	}
+	c.tokenFile.Store(nil)
+	second, err := c.withToken(req)
+	if err != nil || bearerToken(second) == bearerToken(first) {
+		return resp, nil
+	}
+	resp.Body.Close()
+	return c.http.Do(second)
+}
+
+// withToken returns a copy of req with the token that is valid now, if there is one.
+func (c *Client) withToken(req *http.Request) (*http.Request, error) {
+	run, err := c.findRunToken(req.Context())
+	if err != nil {
+		return nil, err
+	}
+	req = req.Clone(req.Context())
+	if token := cmp.Or(c.token, run.Token, c.local.Fallback); token != "" {
+		req.Header.Set("Authorization", "Bearer "+token)
+	}
+	if run.Token != "" && req.URL.Scheme == "http" {
+		req.URL.Host = dialAddr(run.API) // localhost has two addresses, and another program may listen at the other one
+	}
+	if req.GetBody != nil {
+		req.Body, err = req.GetBody()
+	}
+	return req, err
+}
+
+// findRunToken reads the token file of the client's POP. It returns the zero File if there is none, or if the
+// client was given a token.
+func (c *Client) findRunToken(ctx context.Context) (runtoken.File, error) {
+	if c.token != "" {
+		return runtoken.File{}, nil
+	}
+	path, err := c.askForTokenFile(ctx)
+	if f := runtoken.Read(path); f.IsLocal && c.isNamedBy(f) {
+		return f, nil
+	}
+	return runtoken.Latest(c.local.Databases, c.isNamedBy), err
+}
+
+// askForTokenFile returns the path that a POP on loopback names, or "". It remembers the answer.
+func (c *Client) askForTokenFile(ctx context.Context) (string, error) {
+	if path := c.tokenFile.Load(); path != nil {
+		return *path, nil
+	}
+	if !isLoopback(c.Addr()) {
+		return "", nil
+	}
+	req, err := c.request(ctx, http.MethodGet, "/health", nil, nil)
+	if err != nil {
+		return "", err
+	}
+	resp, err := c.withTimeout(cmp.Or(c.http.Timeout, clientTimeout)).http.Do(req)
+	if err != nil {
+		return "", err
+	}
+	resp.Body.Close()
+	path, _ := url.PathUnescape(resp.Header.Get(tokenFileHeader)) // empty if it is invalid
+	c.tokenFile.Store(&path)
+	return path, nil
+}
+
+// isNamedBy reports whether a token file is for the client's address.
+func (c *Client) isNamedBy(f runtoken.File) bool {
+	addr := dialAddr(f.API)
+	host, port, _ := net.SplitHostPort(addr)
+	isLocalhost := host == "127.0.0.1" || host == "::1"
+	return addr == c.Addr() || isLocalhost && strings.EqualFold(c.Addr(), "localhost:"+port)
+}
+
+// dialAddr returns the host and port to which clients of a listen address connect, or "" if it is invalid.
+func dialAddr(listen string) string {
+	base, err := parseBaseURL(listen)
+	if err != nil {
+		return ""
+	}
+	return base.Host
+}

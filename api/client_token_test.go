@@ -1,0 +1,136 @@
+package api
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/internal/runtoken"
+	"github.com/rs/zerolog"
+)
+
+// asOwner returns the handler of a server, to whose requests it adds the run token.
+func asOwner(cfg Config, pop POP) http.Handler {
+	cfg.RunToken = "run"
+	next := New(cfg, pop, zerolog.Nop()).handler()
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r.Header.Set("Authorization", "Bearer run")
+		next.ServeHTTP(w, r)
+	})
+}
+
+func TestWithoutTokenOnlyReadRoutesPass(t *testing.T) {
+	s := New(Config{RunToken: "run"}, nil, zerolog.Nop())
+	endpoints := s.endpoints()
+	for i := range endpoints {
+		endpoints[i].handler = func(w http.ResponseWriter, r *http.Request) {
+			if seesSecrets(r) || seesPaths(r.Context()) {
+				w.WriteHeader(http.StatusAccepted)
+			}
+		}
+	}
+	handler := s.authorize(endpoints)
+	for _, e := range endpoints {
+		method, path, _ := strings.Cut(e.pattern, " ")
+		anonymous := http.StatusUnauthorized
+		if e.role == RoleRead && method == http.MethodGet {
+			anonymous = http.StatusOK
+		}
+		for token, want := range map[string]int{"": anonymous, "of-an-earlier-run": anonymous, "run": http.StatusAccepted} {
+			w, r := httptest.NewRecorder(), httptest.NewRequest(method, path, nil)
+			r.Header.Set("Authorization", "Bearer "+token)
+			handler.ServeHTTP(w, r)
+			if w.Code != want {
+				t.Errorf("%s with the token %q: %d, want %d", e.pattern, token, w.Code, want)
+			}
+		}
+	}
+}
+
+// tokenServer names a token file, records the other requests, and refuses them.
+type tokenServer struct {
+	db, addr      string
+	namesFile     bool
+	onRequest     func()
+	tokens, peers []string
+	bodies        []string
+}
+
+func startTokenServer(t *testing.T, namesFile bool) *tokenServer {
+	s := &tokenServer{db: filepath.Join(t.TempDir(), "ró uting.db"), namesFile: namesFile, onRequest: func() {}}
+	health := New(Config{RunTokenFile: runtoken.Path(s.db)}, nil, zerolog.Nop()).handler()
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		s.peers = append(s.peers, r.RemoteAddr)
+		if r.URL.Path != "/health" {
+			body, _ := io.ReadAll(r.Body)
+			s.tokens, s.bodies = append(s.tokens, bearerToken(r)), append(s.bodies, string(body))
+			s.onRequest()
+			writeUnauthorized(w, "")
+		} else if s.namesFile {
+			health.ServeHTTP(w, r)
+		}
+	}))
+	t.Cleanup(server.Close)
+	s.addr = server.Listener.Addr().String()
+	return s
+}
+
+func (s *tokenServer) writeFile(t *testing.T, f runtoken.File) {
+	body, _ := json.Marshal(f)
+	if err := os.WriteFile(runtoken.Path(s.db), body, 0o600); err != nil {
+		t.Error(err)
+	}
+}
+
+func TestClientChoosesItsToken(t *testing.T) {
+	for name, c := range map[string]struct {
+		given, host, fileHost, want string
+		isNamed, isLocal, isKnown   bool
+	}{
+		"a given token wins":                 {given: "given", isNamed: true, isLocal: true, want: "given"},
+		"named and local":                    {isNamed: true, isLocal: true, want: "run"},
+		"localhost":                          {host: "localhost", isNamed: true, isLocal: true, want: "run"},
+		"named, but of a POP with api_token": {isNamed: true, want: "fallback"},
+		"named, but for another address":     {fileHost: "127.0.0.2", isNamed: true, isLocal: true, want: "fallback"},
+		"known, of a POP at all addresses":   {fileHost: "[::]", isKnown: true, want: "run"},
+		"known, but for another address":     {fileHost: "127.0.0.2", isKnown: true, want: "fallback"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := startTokenServer(t, c.isNamed)
+			at := func(host string) string { return strings.Replace(s.addr, "127.0.0.1", cmp.Or(host, "127.0.0.1"), 1) }
+			s.writeFile(t, runtoken.File{Token: "run", API: at(c.fileHost), IsLocal: c.isLocal})
+			client, local := dialTest(t, at(c.host), c.given), LocalTokens{Fallback: "fallback"}
+			if c.isKnown {
+				local.Databases = []string{s.db}
+			}
+			client.SetLocalTokens(local)
+			if _, err := client.Status(t.Context()); !errors.Is(err, ErrToken) || !slices.Equal(s.tokens, []string{c.want}) {
+				t.Errorf("the server got %q, want %q once; error: %v", s.tokens, c.want, err)
+			}
+		})
+	}
+}
+
+func TestClientRepeatsRequestOnceWithNewTokenAndConnection(t *testing.T) {
+	s := startTokenServer(t, true)
+	s.onRequest = func() {
+		s.writeFile(t, runtoken.File{Token: strings.Repeat("x", len(s.tokens)+1), API: s.addr, IsLocal: true})
+	}
+	s.onRequest()
+	sql := strings.Repeat("long ", 1000)
+	_, err := dialTest(t, s.addr, "").Query(t.Context(), sql)
+	if !errors.Is(err, ErrToken) || !slices.Equal(s.tokens, []string{"x", "xx"}) || !slices.Equal(s.bodies, []string{sql, sql}) {
+		t.Errorf("the server got the tokens %q and the bodies %.20q; error: %v", s.tokens, s.bodies, err)
+	}
+	if len(slices.Compact(slices.Clone(s.peers))) != len(s.peers) {
+		t.Errorf("a connection was used again: %q", s.peers)
+	}
+}

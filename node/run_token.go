@@ -1,0 +1,12 @@
+package node
+
+import "github.com/edgeproxy/edgeproxy/internal/runtoken"
+
+// issueRunToken writes the token file. The API must have its port by now, so that no other program can get the new token.
+func (n *Node) issueRunToken() {
+	var err error
+	n.runToken, err = runtoken.Issue(n.cfg.DBPath, n.addrs.API, n.cfg.APIToken == "", n.opts.Estate.Succeeds())
+	if err != nil {
+		n.log.Error().Err(err).Msg("cannot write a token file beside the database or in memory, so commands can only read: make the database's directory writable or set api_token, and restart the POP")
+	}
+}
