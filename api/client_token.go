@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
+	"sync"
+	"sync/atomic"
 
 	"github.com/edgeproxy/edgeproxy/internal/runtoken"
 )
@@ -25,6 +27,33 @@ type LocalTokens struct {
 // SetLocalTokens must be called before the first request.
 func (c *Client) SetLocalTokens(local LocalTokens) { c.local = local }
 
+// foundToken is what a client remembers of its last search for a token.
+type foundToken struct {
+	file atomic.Pointer[string] // path that the POP has named; nil until it was asked
+
+	mu        sync.Mutex
+	token     string
+	transport *http.Transport
+}
+
+// transportFor returns a transport whose connections are all newer than token. An older connection may
+// lead to a program that had the port before the POP started.
+func (f *foundToken) transportFor(token string) *http.Transport {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if token != f.token {
+		f.transport.CloseIdleConnections()
+		f.token, f.transport = token, newTransport()
+	}
+	return f.transport
+}
+
+func (f *foundToken) closeIdleConnections() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.transport.CloseIdleConnections()
+}
+
 // do sends a request with the client's token. After status 401 it looks for the token again, and repeats the
 // request if it finds another one, because the POP may have restarted.
 func (c *Client) do(req *http.Request) (*http.Response, error) {
@@ -35,17 +64,26 @@ func (c *Client) do(req *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	resp, err := c.http.Do(first)
+	resp, err := c.sendAuthorized(first)
 	if err != nil || resp.StatusCode != http.StatusUnauthorized {
 		return resp, err
 	}
-	c.tokenFile.Store(nil)
+	c.found.file.Store(nil)
 	second, err := c.withToken(req)
 	if err != nil || bearerToken(second) == bearerToken(first) {
 		return resp, nil
 	}
 	resp.Body.Close()
-	return c.http.Do(second)
+	return c.sendAuthorized(second)
+}
+
+// sendAuthorized sends a request from withToken.
+func (c *Client) sendAuthorized(req *http.Request) (*http.Response, error) {
+	client := c.http
+	if c.token == "" {
+		client.Transport = c.found.transportFor(bearerToken(req))
+	}
+	return client.Do(req)
 }
 
 // withToken returns a copy of req with the token that is valid now, if there is one.
@@ -82,7 +120,7 @@ func (c *Client) findRunToken(ctx context.Context) (runtoken.File, error) {
 
 // askForTokenFile returns the path that a POP on loopback names, or "". It remembers the answer.
 func (c *Client) askForTokenFile(ctx context.Context) (string, error) {
-	if path := c.tokenFile.Load(); path != nil {
+	if path := c.found.file.Load(); path != nil {
 		return *path, nil
 	}
 	if !isLoopback(c.Addr()) {
@@ -92,13 +130,14 @@ func (c *Client) askForTokenFile(ctx context.Context) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	req.Close = true
 	resp, err := c.withTimeout(cmp.Or(c.http.Timeout, clientTimeout)).http.Do(req)
 	if err != nil {
 		return "", err
 	}
 	resp.Body.Close()
 	path, _ := url.PathUnescape(resp.Header.Get(tokenFileHeader)) // empty if it is invalid
-	c.tokenFile.Store(&path)
+	c.found.file.Store(&path)
 	return path, nil
 }
 
