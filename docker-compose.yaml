@@ -59,7 +59,7 @@ x-web: &web
   <<: *image
   entrypoint: ["/mock-backend", "-port", "3000"]
   restart: on-failure
-  depends_on: # without its service, the default listener would serve web too
+  depends_on:
     apply: { condition: service_completed_successfully }
 
 x-web-labels: &web-labels

@@ -66,7 +66,7 @@ func OpenFile(ctx context.Context, cfg *config.Config) (*File, error) {
 		}
 		return cfg.Listen
 	}
-	f.popAdmin = admin.New(admin.Config{App: cfg.App, Countries: countries, Listen: listen, Now: time.Now}, router, &f.db)
+	f.popAdmin = admin.New(admin.Config{App: cfg.App, Countries: countries, Listen: listen, Now: time.Now, NoMarks: true}, router, &f.db)
 	return f, nil
 }
 

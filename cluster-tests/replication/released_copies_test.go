@@ -72,7 +72,11 @@ func (r release) expectExport(t *testing.T, p *harness.POP) {
 		want = strings.Replace(want, ":3004\n", ":3004\n    hard_limit: 0\n", 1)
 		want = strings.Replace(want, "  listed:\n", "  listed:\n    app: \"\"\n", 1)
 	}
-	if got := p.MustRun(t, "export"); got != want {
+	got := p.MustRun(t, "export")
+	if !strings.Contains(want, "\ndefault_apps:") { // no release up to 1.1 has that section
+		got, _, _ = strings.Cut(got, "\ndefault_apps:")
+	}
+	if got != want {
 		t.Errorf("the export is\n%s\nwant\n%s", got, want)
 	}
 }

@@ -44,7 +44,13 @@ func TestClosedApp(t *testing.T) {
 				waitUntilServed(t, false, p)
 				harness.ExpectOutput(t, p, "status", c.status)
 				harness.ExpectOutput(t, p, "explain 8.8.8.8", "cannot be served", "no listener serves its app")
-				harness.ExpectOutput(t, p, "service remove db", "warning: app db is now open at the default listener")
+				if app != "" {
+					harness.ExpectOutput(t, p, "service remove db", "warning: app db is now open at the default listener")
+					continue
+				}
+				p.MustRun(t, "service", "remove", "db")
+				waitUntilServed(t, false, p)
+				p.SQL(t, "DELETE FROM default_apps")
 			}
 		})
 	}
@@ -82,12 +88,16 @@ func TestCommandsSayWhereClientsConnect(t *testing.T) {
 	if warnings := harness.ExpectOutput(t, p, add+" shop-1 --app shop", "app shop is open only to a client on a POP's own machine that connects to the default listener", p.Listen); warnings != "" {
 		t.Errorf("one app: %s", warnings)
 	}
-	harness.ExpectOutput(t, p, add+" cache-1 --app cache", "warning: the default listener mixes the apps cache, shop", "edgeproxy service set cache --listen")
+	harness.ExpectOutput(t, p, add+" cache-1 --app cache", "no listener of this POP serves app cache", "--default")
+	harness.ExpectOutput(t, p, "explain 8.8.8.8", "it has neither --listen nor --default")
+	harness.ExpectOutput(t, p, "service set cache --default", "warning: the default listener mixes the apps cache, shop", "edgeproxy service set cache --listen")
 	harness.ExpectOutput(t, p, "status", "mixes the apps cache, shop")
 	if warnings := harness.ExpectOutput(t, p, "service set cache --listen "+addr, "connects to "+addr+" of any POP"); warnings != "" {
 		t.Errorf("after the remedy: %s", warnings)
 	}
 	harness.ExpectOutput(t, p, "status", "All is well")
-	harness.ExpectOutput(t, p, "service add Shop --json", `\"Shop\" and \"shop\" differ only by case`, `"reach": "app Shop is open`)
-	harness.ExpectOutput(t, p, "service remove cache", "app cache is now open at the default listener", "mixes the apps cache, shop")
+	harness.ExpectOutput(t, p, "service add Shop --json", `\"Shop\" and \"shop\" differ only by case`, `"reach": "no listener of this POP serves app Shop`)
+	harness.ExpectOutput(t, p, "service list", " none ")
+	harness.ExpectOutput(t, p, "service remove cache", "no listener serves app cache")
+	harness.ExpectOutput(t, p, "export", "default_apps: [shop]")
 }

@@ -85,8 +85,8 @@ func TestExposeAtTwoPOPs(t *testing.T) {
 	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, "site-eu", "up")
 	expectExpose(t, us, addr+" --no-wait", 0)
 	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, "site-us", "up")
-	harness.ExpectOutput(t, eu, "undo "+second.Change, "warning: app site would be open at the default listener")
-	harness.ExpectOutput(t, eu, "undo "+second.Change+" --yes", "warning: app site is now open at the default listener")
+	harness.ExpectOutput(t, eu, "undo "+second.Change, "no listener would serve app site")
+	harness.ExpectOutput(t, eu, "undo "+second.Change+" --yes", "no listener serves app site")
 }
 
 // TestExposeAtTwoPOPsAtOnce: a deploy tool runs the command on all machines in parallel.

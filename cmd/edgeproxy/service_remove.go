@@ -17,8 +17,7 @@ func newServiceRemove(t *target) *cobra.Command {
 		Long: `Removes a service with its options and routes. The POPs close its listeners.
 Open connections stay open.
 
-To take a site down, give --with-backends. Otherwise the backends stay, and the
-default listener serves them, even if the service had --private or a password.`,
+The backends stay, unless you give --with-backends.`,
 		Example: `  edgeproxy service remove myapp --with-backends`,
 		Args:    checkArgs("an APP"),
 	}

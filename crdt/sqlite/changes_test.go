@@ -158,14 +158,14 @@ func TestLongChange(t *testing.T) {
 		t.Fatalf("%d changes, %v", len(all), err)
 	}
 	raw(t, p.path, "UPDATE backends SET healthy = 1 WHERE id = 'web-7'; UPDATE backends SET healthy = 0 WHERE id = 'web-7'")
-	plan, err := p.Undo(t.Context(), []string{all[0].ID}, history.Author{}, false)
+	plan, err := p.Undo(t.Context(), []string{all[0].ID}, history.Author{}, false, nil)
 	if err != nil || len(plan.Writes) != 4999 || len(plan.Skipped) != 1 || plan.ID != "" {
 		t.Fatalf("%d writes, skipped %v, %v", len(plan.Writes), plan.Skipped, err)
 	}
 	if n := count(t, p.path, "SELECT count(*) FROM backends WHERE healthy"); n != 0 {
 		t.Fatalf("the plan has written: %d are healthy", n)
 	}
-	done, err := p.Undo(t.Context(), []string{all[0].ID}, history.Author{Name: "anna"}, true)
+	done, err := p.Undo(t.Context(), []string{all[0].ID}, history.Author{Name: "anna"}, true, nil)
 	if n := count(t, p.path, "SELECT count(*) FROM backends WHERE healthy"); err != nil || n != 4999 {
 		t.Fatalf("%d are healthy, %v", n, err)
 	}
@@ -174,13 +174,13 @@ func TestLongChange(t *testing.T) {
 	if err != nil || got[0].ID != done.ID || got[0].Author != (history.Author{Name: "anna", Via: history.ViaUndo, Undoes: all[0].ID}) {
 		t.Errorf("%+v, %v", got[0].Author, err)
 	}
-	if _, err := p.Undo(t.Context(), []string{done.ID}, history.Author{}, true); err != nil {
+	if _, err := p.Undo(t.Context(), []string{done.ID}, history.Author{}, true, nil); err != nil {
 		t.Fatal(err)
 	}
 	if n := count(t, p.path, "SELECT count(*) FROM backends WHERE healthy"); n != 0 {
 		t.Errorf("after the undo of the undo %d are healthy", n)
 	}
-	if _, err := p.Undo(t.Context(), []string{"us-1:999"}, history.Author{}, true); !errors.As(err, new(NoChange)) {
+	if _, err := p.Undo(t.Context(), []string{"us-1:999"}, history.Author{}, true, nil); !errors.As(err, new(NoChange)) {
 		t.Errorf("an unknown change: %v", err)
 	}
 }
@@ -200,7 +200,7 @@ func TestUndoDelete(t *testing.T) {
 		p.takeLocalChanges()
 		raw(t, p.path, "DELETE FROM registrations")
 		p.takeLocalChanges()
-		if _, err := p.Undo(t.Context(), []string{"us-1:2"}, history.Author{}, true); err != nil {
+		if _, err := p.Undo(t.Context(), []string{"us-1:2"}, history.Author{}, true, nil); err != nil {
 			t.Fatal(err)
 		}
 		if n := count(t, p.path, "SELECT count(*) FROM backends JOIN backend_options USING (id) JOIN registrations USING (id) WHERE app = 'web' AND backends.port = 80 AND country = 'BR' AND heartbeat_ms = 5"); n != 1 {
@@ -223,7 +223,7 @@ func TestTokensStayRevoked(t *testing.T) {
 	if err != nil || len(all) != 2 || strings.Contains(fmt.Sprintf("%+v", all), "secret") {
 		t.Errorf("%+v, %v", all, err)
 	}
-	u, err := p.Undo(t.Context(), []string{"us-1:1", "us-1:2"}, history.Author{}, true)
+	u, err := p.Undo(t.Context(), []string{"us-1:1", "us-1:2"}, history.Author{}, true, nil)
 	if err != nil || len(u.Writes) != 0 || len(u.Skipped) != 2 || count(t, p.path, "SELECT count(*) FROM tokens") != 0 {
 		t.Errorf("%+v, %v", u, err)
 	}
@@ -296,7 +296,7 @@ func TestUndoKeepsWholeBackends(t *testing.T) {
 		raw(t, p.path, s)
 		p.takeLocalChanges()
 	}
-	u, err := p.Undo(t.Context(), []string{"us-1:1"}, history.Author{}, true)
+	u, err := p.Undo(t.Context(), []string{"us-1:1"}, history.Author{}, true, nil)
 	if err != nil || len(u.Skipped) != 2 {
 		t.Fatalf("%+v, %v", u, err)
 	}
@@ -315,7 +315,7 @@ func TestUndoOfOptions(t *testing.T) {
 		raw(t, p.path, s)
 		p.takeLocalChanges()
 	}
-	if _, err := p.Undo(t.Context(), []string{"us-1:1"}, history.Author{}, true); err != nil {
+	if _, err := p.Undo(t.Context(), []string{"us-1:1"}, history.Author{}, true, nil); err != nil {
 		t.Fatal(err)
 	}
 	if got := cell(t, p.path, "SELECT group_concat(id) FROM (SELECT id FROM options ORDER BY id)"); got != "services/a/b/x,tokens/t/x" {
@@ -328,7 +328,7 @@ func TestPartOfAChange(t *testing.T) {
 	p := newRecordingPop(t, filepath.Join(t.TempDir(), "routing.db"), "us-1")
 	raw(t, p.path, "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i+1 FROM n WHERE i < 5000) INSERT INTO backends (id, app) SELECT hex(randomblob(20)), 'web' FROM n")
 	p.takeLocalChanges()
-	if _, err := p.Undo(t.Context(), []string{"us-1:1"}, history.Author{}, false); err != nil {
+	if _, err := p.Undo(t.Context(), []string{"us-1:1"}, history.Author{}, false, nil); err != nil {
 		t.Fatal(err)
 	}
 	for _, missing := range []string{"us-1:1", "us-1:1/2", cell(t, p.path, "SELECT id FROM changes WHERE complete")} {
@@ -336,7 +336,7 @@ func TestPartOfAChange(t *testing.T) {
 		last := cell(t, p.path, "SELECT complete FROM changes WHERE id = '"+missing+"'")
 		raw(t, p.path, "DELETE FROM changes WHERE id = '"+missing+"'")
 		p.takeLocalChanges()
-		if _, err := p.Undo(t.Context(), []string{"us-1:1"}, history.Author{}, false); !errors.As(err, new(IncompleteChange)) && !errors.As(err, new(NoChange)) {
+		if _, err := p.Undo(t.Context(), []string{"us-1:1"}, history.Author{}, false, nil); !errors.As(err, new(IncompleteChange)) && !errors.As(err, new(NoChange)) {
 			t.Errorf("without %s: %v", missing, err)
 		}
 		raw(t, p.path, "INSERT INTO changes (id, at_ms, changed, complete) VALUES ('"+missing+"', 1, x'"+row+"', nullif('"+last+"', ''))")

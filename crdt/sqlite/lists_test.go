@@ -47,7 +47,7 @@ func (p *pop) wantLists(routes, names string) {
 
 func (p *pop) undoSkips(ids ...string) int {
 	p.t.Helper()
-	u, err := p.Undo(p.t.Context(), ids, history.Author{}, true)
+	u, err := p.Undo(p.t.Context(), ids, history.Author{}, true, nil)
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -145,7 +145,7 @@ func TestServiceStaysRemovedIfItsRoutesCannotReturn(t *testing.T) {
 	a.takeLocalChanges()
 	b.setLists("/ to=x\n/b redirect=/c", "x.test,old.test")
 	a.pull(b, 1<<20)
-	u, err := a.Undo(t.Context(), []string{"a:3"}, history.Author{}, true)
+	u, err := a.Undo(t.Context(), []string{"a:3"}, history.Author{}, true, nil)
 	if err != nil || len(u.Writes) > 0 || u.Skipped[len(u.Skipped)-1].Reason != lacksRoutes {
 		t.Fatalf("%+v, %v", u, err)
 	}

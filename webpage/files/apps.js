@@ -34,7 +34,7 @@ function certificate (s) {
 }
 
 function listeners (s) {
-  const where = s.private ? 'private' : some(s.listen || []) || (s.routed ? 'behind routes' : 'default listener')
+  const where = s.private ? 'private' : some(s.listen || []) || (s.routed ? 'behind routes' : s.needs_default ? 'no listener' : 'default listener')
   return s.faults?.length ? state(`${where}: ${plural(s.faults.length, 'problem')}`, false) : where
 }
 

@@ -13,8 +13,8 @@
 # Name of this POP, unique in the mesh.
 #node_id: us-1
 
-# The default listener. It publishes every app that has no service with an address of its
-# own. off: only a service publishes an app.
+# The default listener. It publishes a mesh's only app, those with --default, and those
+# that SQL adds. off: only a service publishes an app.
 #listen_addr: 0.0.0.0:8080
 
 # Address at which the other POPs reach this one, by TCP and UDP on port 7946 and by TCP

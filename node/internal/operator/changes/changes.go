@@ -18,6 +18,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/history"
 	"github.com/edgeproxy/edgeproxy/node/internal/reports/effects"
+	"github.com/edgeproxy/edgeproxy/node/internal/rows/defaultapps"
 )
 
 const (
@@ -63,7 +64,7 @@ type Effects func(rows []history.Row, written bool) (effects.Report, error)
 // before.
 func Undo(ctx context.Context, store *sqlite.Store, catchUp func(context.Context) error, effectsOf Effects, u api.Undo) (api.Undone, error) {
 	author, _ := history.AuthorOf(ctx)
-	done, err := store.Undo(ctx, u.Changes, author, u.Write)
+	done, err := store.Undo(ctx, u.Changes, author, u.Write, defaultapps.KeepForUndo)
 	if err == nil && done.ID != "" {
 		err = catchUp(context.WithoutCancel(ctx))
 	}

@@ -1,5 +1,5 @@
-// Package meshfile reads and writes the mesh file: the services, static backends, lasting client rules and DNS
-// records of a mesh as YAML.
+// Package meshfile reads and writes the mesh file: the services, static backends, lasting client rules, DNS
+// records and default apps of a mesh as YAML.
 //
 //	text, err := meshfile.Export(rows)
 //	file := meshfile.Parse(text)

@@ -26,7 +26,7 @@ func ExportShort(db Rows, regions Regions) ([]byte, error) {
 		return len(e.values) == 0 && e.unknown == nil
 	})
 	all[backendSection] = shortenBackends(all[backendSection], regions)
-	return all.text(true)
+	return all.text(db, true)
 }
 
 // withWebsite returns the fewest keys that mean the same as those given. It uses website if that needs no key to undo a part.

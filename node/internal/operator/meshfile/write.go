@@ -8,12 +8,27 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/doors/dnsserver"
 	"github.com/edgeproxy/edgeproxy/node/internal/rows/backendrows"
+	"github.com/edgeproxy/edgeproxy/node/internal/rows/defaultapps"
 	"github.com/edgeproxy/edgeproxy/node/internal/rows/options"
 	"github.com/edgeproxy/edgeproxy/node/internal/rows/snapshot"
 )
 
 // Write makes the changes. tx is the transaction in which the plan was made. Client rules get the author and the time.
-func (p *Plan) Write(tx options.Writer, author string, now time.Time) (err error) {
+func (p *Plan) Write(tx defaultapps.Tx, author string, now time.Time) error {
+	if p.isEmpty() {
+		return nil
+	}
+	return p.keepMarks(tx, func() error {
+		if err := p.writeEntries(tx, author, now); err != nil {
+			return err
+		}
+		return p.writeDefaultApps(tx)
+	})
+}
+
+func (p *Plan) isEmpty() bool { return len(p.changes)+len(p.opened)+len(p.closed) == 0 }
+
+func (p *Plan) writeEntries(tx options.Writer, author string, now time.Time) (err error) {
 	for _, c := range p.changes {
 		switch {
 		case c.wanted == nil:
@@ -32,7 +47,7 @@ func (p *Plan) Write(tx options.Writer, author string, now time.Time) (err error
 
 // Snapshot returns the snapshot that Write would lead to. current is that of the POP.
 func (p *Plan) Snapshot(current *mesh.Snapshot) (*mesh.Snapshot, error) {
-	if len(p.changes) == 0 {
+	if p.isEmpty() {
 		return current, nil
 	}
 	draft, err := snapshot.NewDraft(p.rows)

@@ -44,7 +44,7 @@ func (c *counts) add(a crdt.Applied, now int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, rec := range a.Changed {
-		if mayBeCleanUp := rec.Table == sqlite.ClientRules.Name && !rec.Live(); mayBeCleanUp { // that has the time of its rule
+		if mayBeCleanUp := sqlite.IsCleanedUp(rec.Table) && !rec.Live(); mayBeCleanUp { // that has the time of its rule
 			continue
 		}
 		delay := max(time.Duration(now-rec.Latest().Milli())*time.Millisecond, 0)

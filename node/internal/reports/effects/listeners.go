@@ -104,6 +104,10 @@ func (c *comparison) compareListeners(app string) {
 			c.say(opens, "%s is now open at %s", subject(app), join(gained)+c.removalAdvice(app)) // expose hides the note by these words
 		}
 	}
+	isNew := was.backends == 0 || !c.before.pop.Listener.Omits(c.Before, app)
+	if isNew && !c.NamesPlaces && c.after.apps[app].backends > 0 && c.after.pop.Listener.Omits(c.After, app) {
+		c.say(false, "no listener serves %s; the default listener needs --default, or default_apps in a file", subject(app))
+	}
 	reached := ways.Reached(c.Before, new(c.Before.Service(app)))
 	for _, other := range ways.Reached(c.After, new(c.After.Service(app))) {
 		wasClosed := c.before.Closed[other] != ""

@@ -1,0 +1,125 @@
+package defaultapps
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/ways"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// Source is one state of the routing database.
+type Source interface {
+	Rows(t sqlite.Table) ([][]any, error)
+	// BackendApps returns the apps of the backends that are not deleted, without the backend with the id except.
+	BackendApps(except string) ([]string, error)
+}
+
+// State has the apps of a mesh with their marks. It is immutable.
+type State struct {
+	services *mesh.Snapshot   // without backends and marks
+	apps     map[string]bool  // those that have a backend or a service, or that a service leads to
+	marks    map[string][]any // the rows of default_apps, by id
+}
+
+// Read returns the state of a source.
+func Read(from Source) (State, error) { return readWithout(from, "") }
+
+func readWithout(from Source, backend string) (s State, err error) {
+	var rows mesh.Rows
+	var marks [][]any
+	for into, table := range map[*[][]any]sqlite.Table{&rows.Services: sqlite.Services, &rows.ServiceCerts: sqlite.ServiceCerts,
+		&rows.ServiceOpts: sqlite.ServiceOptions, &rows.NamedOptions: sqlite.Options, &marks: sqlite.DefaultApps} {
+		if *into, err = from.Rows(table); err != nil {
+			return s, err
+		}
+	}
+	s = State{services: mesh.NewSnapshot(mesh.POP{}, rows, nil), apps: map[string]bool{}, marks: map[string][]any{}}
+	for _, row := range marks {
+		if id, isText := row[0].(string); isText {
+			s.marks[id] = row
+		}
+	}
+	apps, err := from.BackendApps(backend)
+	for i := range s.services.Services {
+		apps = append(apps, s.services.Services[i].App)
+	}
+	return s.with(slices.AppendSeq(slices.AppendSeq(apps, maps.Keys(s.services.Sites)), maps.Keys(s.services.NamedBy))), err
+}
+
+// with returns the state with further apps. It leaves out invalid names, which no POP serves.
+func (s State) with(apps []string) State {
+	s.apps = maps.Clone(s.apps)
+	for _, app := range apps {
+		if CheckName(app) == nil {
+			s.apps[app] = true
+		}
+	}
+	return s
+}
+
+// CheckName returns an error if no backend can have this app.
+func CheckName(app string) error {
+	table := mesh.Tables.Get(sqlite.Backends.Name)
+	return table.Columns[table.Index("app")].Field.Check(app)
+}
+
+func (s State) has(id string) bool { return s.marks[id] != nil }
+
+func (s State) hasClosedMark() bool {
+	for id := range s.marks {
+		if strings.HasPrefix(id, mesh.MarkClosed) {
+			return true
+		}
+	}
+	return false
+}
+
+// admits reports whether neither a service nor a mark keeps an app from the default listener.
+func (s State) admits(app string) bool {
+	return ways.AtDefault(s.services, "", app) && !s.has(mesh.MarkClosed+app)
+}
+
+// Serves reports whether the default listener serves an app, or does so again when its backends return.
+func (s State) Serves(app string) bool {
+	return s.admits(app) && (s.apps[app] || s.has(mesh.MarkServed+app))
+}
+
+// Served returns the apps for which Serves is true, sorted.
+func (s State) Served() []string {
+	apps := slices.Collect(maps.Keys(s.apps))
+	for id := range s.marks {
+		if app, ok := strings.CutPrefix(id, mesh.MarkServed); ok && !s.apps[app] {
+			apps = append(apps, app)
+		}
+	}
+	slices.Sort(apps)
+	return slices.DeleteFunc(apps, func(app string) bool { return !s.Serves(app) })
+}
+
+// NeedsList reports whether a file must list the result of Served, so that a new mesh serves the same apps.
+func (s State) NeedsList() bool {
+	served := s.Served()
+	var byItself []string // what a new mesh would serve
+	if apps := slices.Collect(maps.Keys(s.apps)); len(apps) == 1 && s.Obstacle(apps[0]) == "" {
+		byItself = apps
+	}
+	return len(s.apps) > 0 && !slices.Equal(served, byItself)
+}
+
+// Obstacle returns the setting that keeps an app from the default listener whatever its marks are, or "".
+func (s State) Obstacle(app string) string {
+	switch snap := s.services; {
+	case ways.AtDefault(snap, "", app):
+		return ""
+	case snap.Closed[app] != "":
+		return snap.Closed[app]
+	case len(snap.Service(app).Listen) > 0:
+		return "it has a listener of its own (--listen)"
+	case snap.NamedBy[app] != "":
+		return "the service " + snap.NamedBy[app] + " sends it clients (--to or --fallback)"
+	}
+	return "it has routes, or is their target (--routed)"
+}
