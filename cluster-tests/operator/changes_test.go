@@ -163,7 +163,6 @@ func (m randomChanges) next(t *testing.T, p *harness.POP) (args []string, said s
 	}
 	_, stdout, stderr := p.Run(t, args...)
 	for _, line := range strings.Split(stdout+stderr, "\n") {
-		line, _, _ = strings.Cut(line, "; to take it down") // a dry run lacks this advice
 		namesEffect := saysLoss.MatchString(line) || saysGain.MatchString(line)
 		if dryRun != nil && namesEffect && !strings.Contains(withoutTense(foreseen), withoutTense(line)) {
 			t.Fatalf("%q said %q, but its dry run said:\n%s", args, line, foreseen)

@@ -80,10 +80,10 @@ func (p *Plan) compareDefaultApps(f *File, prune bool) error {
 // markKeeper returns the function that marks the apps which the section does not list.
 func (f *File) markKeeper(cfg Config) func(defaultapps.Tx, func() error) error {
 	switch {
-	case cfg.NoMarks:
-		return func(_ defaultapps.Tx, change func() error) error { return change() }
 	case f.defaultApps != nil:
 		return defaultapps.KeepListed
+	case cfg.NoMarks:
+		return func(_ defaultapps.Tx, change func() error) error { return change() }
 	}
 	return defaultapps.Keep
 }

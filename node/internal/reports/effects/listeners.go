@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/internal/system/listenaddr"
-	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
 	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/reports/warnings"
@@ -101,7 +100,7 @@ func (c *comparison) compareListeners(app string) {
 		backends, _ := c.before.count(append(c.before.appsBehind(app), app)...)
 		opens := c.before.Closed[app] != "" || backends > 0 && (joinsDefault || leavesLoopback)
 		if opens || !c.NamesPlaces || was.hasService {
-			c.say(opens, "%s is now open at %s", subject(app), join(gained)+c.removalAdvice(app)) // expose hides the note by these words
+			c.say(opens, "%s is now open at %s", subject(app), join(gained)) // expose hides the note by these words
 		}
 	}
 	isNew := was.backends == 0 || !c.before.pop.Listener.Omits(c.Before, app)
@@ -116,17 +115,6 @@ func (c *comparison) compareListeners(app string) {
 			c.say(wasClosed, "app %s is now open to the clients of the service %s", other, app)
 		}
 	}
-}
-
-const takeDownAdvice = "; to take it down: edgeproxy service remove "
-
-// removalAdvice returns the end of the warning about an app that loses its service and keeps its backends, or else "".
-func (c *comparison) removalAdvice(app string) string {
-	was, now := c.before.apps[app], c.after.apps[app]
-	if !was.hasService || now.hasService || now.backends == 0 {
-		return ""
-	}
-	return takeDownAdvice + shellword.Quote(app) + " --with-backends"
 }
 
 // areTakenOver reports whether services have all these places after the change.

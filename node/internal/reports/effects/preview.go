@@ -7,6 +7,7 @@ import "strings"
 // A sentence about a mistake in the rows is true in a preview too.
 var conditional = strings.NewReplacer(
 	" loses its own login, and is now open ", " would lose its own login, and be open ",
+	"no listener serves ", "no listener would serve ",
 	" is now open ", " would be open ",
 	" are served now", " would be served",
 	" are not served", " would not be served",
@@ -35,7 +36,6 @@ var conditional = strings.NewReplacer(
 // AsPreview returns the report for a change that was not written: "would be open" instead of "is now open".
 func (r Report) AsPreview() (preview Report) {
 	for _, text := range r.Warnings {
-		text, _, _ = strings.Cut(text, takeDownAdvice) // the site is still intact
 		preview.Warnings = append(preview.Warnings, conditional.Replace(text))
 	}
 	for _, text := range r.Notes {

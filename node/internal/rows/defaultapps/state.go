@@ -99,14 +99,13 @@ func (s State) Served() []string {
 	return slices.DeleteFunc(apps, func(app string) bool { return !s.Serves(app) })
 }
 
-// NeedsList reports whether a file must list the result of Served, so that a new mesh serves the same apps.
+// NeedsList reports whether a file must list the result of Served, so that a new mesh serves the same apps. It need
+// not if the mesh is empty, if services keep all apps from the default listener, or if that serves the only app.
 func (s State) NeedsList() bool {
 	served := s.Served()
-	var byItself []string // what a new mesh would serve
-	if apps := slices.Collect(maps.Keys(s.apps)); len(apps) == 1 && s.Obstacle(apps[0]) == "" {
-		byItself = apps
-	}
-	return len(s.apps) > 0 && !slices.Equal(served, byItself)
+	possible := slices.DeleteFunc(slices.Collect(maps.Keys(s.apps)), func(app string) bool { return s.Obstacle(app) != "" })
+	servesOnlyApp := len(s.apps) == 1 && slices.Equal(served, possible)
+	return len(s.apps) > 0 && len(served)+len(possible) > 0 && !servesOnlyApp
 }
 
 // Obstacle returns the setting that keeps an app from the default listener whatever its marks are, or "".
