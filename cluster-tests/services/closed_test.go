@@ -92,9 +92,7 @@ func TestCommandsSayWhereClientsConnect(t *testing.T) {
 	harness.ExpectOutput(t, p, "explain 8.8.8.8", "it has neither --listen nor --default")
 	harness.ExpectOutput(t, p, "service set cache --default", "warning: the default listener mixes the apps cache, shop", "edgeproxy service set cache --listen")
 	harness.ExpectOutput(t, p, "status", "mixes the apps cache, shop")
-	if warnings := harness.ExpectOutput(t, p, "service set cache --listen "+addr, "connects to "+addr+" of any POP"); warnings != "" {
-		t.Errorf("after the remedy: %s", warnings)
-	}
+	harness.ExpectOutput(t, p, "service set cache --listen "+addr, "connects to "+addr+" of any POP", "no longer reach app cache at the default listener")
 	harness.ExpectOutput(t, p, "status", "All is well")
 	harness.ExpectOutput(t, p, "service add Shop --json", `\"Shop\" and \"shop\" differ only by case`, `"reach": "no listener of this POP serves app Shop`)
 	harness.ExpectOutput(t, p, "service list", " none ")

@@ -48,6 +48,7 @@ func TestRemovalWithBackendsOpensNothing(t *testing.T) {
 	if got := near.MustRun(t, "export"); got != rows {
 		t.Errorf("the rows after the undo are\n%s\nwant\n%s", got, rows)
 	}
-	harness.MustRunAt(t, near, "service remove db") // shows that the strangers would have noticed
+	harness.MustRunAt(t, near, "service remove db")
+	harness.MustRunAt(t, near, "service add db --default") // shows that the strangers would have noticed
 	waitUntilServed(t, true, m.POPs...)
 }
