@@ -93,11 +93,11 @@ func areMarked(tx *sqlite.Tx, apps []string) (bool, error) {
 func writeMarks(tx Tx, before, after State, opensOnlyApp bool) error {
 	apps := maps.Clone(before.apps)
 	maps.Copy(apps, after.apps)
-	isAlone := opensOnlyApp && len(after.apps) == 1 && !after.hasClosedMark()
+	mayOpen := opensOnlyApp && !after.hasClosedMark()
 	for _, app := range slices.Sorted(maps.Keys(apps)) {
 		// The change has called Open, or it is an undo that has deleted the mark closed.
 		isOpened := after.has(mesh.MarkServed+app) && !before.has(mesh.MarkServed+app) || before.has(mesh.MarkClosed+app)
-		isOnlyApp := isAlone && !before.apps[app]
+		isOnlyApp := mayOpen && !before.apps[app] && after.isAlone(app)
 		var err error
 		switch {
 		case after.admits(app) && (before.Serves(app) || isOpened || isOnlyApp):

@@ -77,6 +77,16 @@ func (s State) hasClosedMark() bool {
 	return false
 }
 
+// isAlone reports whether the mesh has no other apps than this one, and those of its --to and --fallback.
+func (s State) isAlone(app string) bool {
+	for other := range s.apps {
+		if other != app && s.services.NamedBy[other] != app {
+			return false
+		}
+	}
+	return true
+}
+
 // admits reports whether neither a service nor a mark keeps an app from the default listener.
 func (s State) admits(app string) bool {
 	return ways.AtDefault(s.services, "", app) && !s.has(mesh.MarkClosed+app)
