@@ -128,7 +128,7 @@ func TestPolicyFallback(t *testing.T) {
 		p := harness.NewPOP(t, relay)
 		p.Start(t)
 		p.MustRun(t, "service", "add", "web", "--fallback", "sorry", "--end-connections", "fallback", "--health-check", "tcp interval=1s")
-		harness.WaitForWarning(t, p, true, "app sorry has no backends")
+		harness.WaitForAdvice(t, p, true, "app sorry has no backends")
 		p.MustRun(t, "backend", "add", "sorry", "--app", "sorry", "--region", "sa", "--addr", harness.StartBackend(t, "sorry", "sa").Addr.String())
 		var backends []*harness.StoppableBackend
 		for i := range 5 {
