@@ -40,6 +40,19 @@ func TestDefaultListener(t *testing.T) {
 	p.ExpectLog(t, "only apps without a listener of their own", `"app":"db"`, "--app '*'")
 }
 
+// TestDefaultListenerWithOnlyClosedApps: an agent prints no note, so the log names the app and the remedy.
+func TestDefaultListenerWithOnlyClosedApps(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	p := harness.StartPOP(t, nil, harness.NoHealthChecks)
+	p.MustRun(t, "service", "add", "db", "--private")
+	p.MustRun(t, "backend", "add", "web-1", "--app", "web", "--addr", harness.FreeAddress(t))
+	if v, err := p.DialBackend(""); err == nil {
+		v.Close()
+		t.Error("a client was served")
+	}
+	p.ExpectLog(t, "service set APP --default", `"app":"web"`)
+}
+
 // TestNoDefaultListener: with --listen off, services still have their own listeners, also
 // after an upgrade.
 func TestNoDefaultListener(t *testing.T) {
