@@ -15,6 +15,7 @@ func TestChangeOfABackendParsesNoService(t *testing.T) {
 		for weight, app := range []string{"shop", "blog"} {
 			m.must(m.expectWeight("first", weight+10, writer.db.Store().Write(t.Context(), func(tx *sqlite.Tx) error {
 				m.must(tx.Put(sqlite.Backends, "first", map[string]any{"weight": weight + 10}))
+				m.must(tx.Put(sqlite.DefaultApps, "closed/"+app, nil)) // as a command does
 				return tx.Put(sqlite.Options, "services/"+app+"/restrict_private", map[string]any{"value": 1})
 			})))
 			m.must(writer.db.Loader().CatchUp(t.Context()))

@@ -1,6 +1,10 @@
 package sqlite
 
-import "database/sql"
+import (
+	"database/sql"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
 
 const selectApps = "SELECT DISTINCT CAST(coalesce(app, '') AS TEXT) FROM backends WHERE coalesce(deleted, 0) = 0 AND "
 
@@ -11,6 +15,18 @@ func (tx *Tx) BackendApps(except string) ([]string, error) {
 
 // AppOfBackend returns a list with the app of a backend. It is empty if the backend is missing or deleted.
 func (tx *Tx) AppOfBackend(id string) ([]string, error) { return tx.texts(selectApps+"id = ?", id) }
+
+// AppUse reports whether an app has a service or a backend other than except, and whether any app has the mark closed.
+func (tx *Tx) AppUse(app, except string) (isUsed, isAnyClosed bool, err error) {
+	const query = `SELECT EXISTS (SELECT 1 FROM services WHERE app = ?1) OR
+			EXISTS (SELECT 1 FROM backends WHERE coalesce(app, '') = ?1 AND coalesce(deleted, 0) = 0 AND id IS NOT ?2),
+		EXISTS (SELECT 1 FROM default_apps WHERE id >= ?3 AND id < ?3 || char(0x10ffff))`
+	err = tx.run(func() error {
+		_, err := tx.conn.queryRow(tx.ctx, []any{&isUsed, &isAnyClosed}, query, app, except, mesh.MarkClosed)
+		return err
+	})
+	return isUsed, isAnyClosed, err
+}
 
 // texts returns the only column of a query.
 func (tx *Tx) texts(query, arg string) (all []string, err error) {

@@ -13,7 +13,7 @@
 # Name of this POP, unique in the mesh.
 #node_id: us-1
 
-# The default listener. It publishes a mesh's only app, those with --default, and those
+# The default listener. It publishes a mesh's first app, those with --default, and those
 # that SQL adds. off: only a service publishes an app.
 #listen_addr: 0.0.0.0:8080
 

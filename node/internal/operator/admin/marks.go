@@ -7,22 +7,15 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/rows/defaultapps"
 )
 
-// write is Database.Write with the marks of package defaultapps.
-func (a *Admin) write(ctx context.Context, fn func(tx *sqlite.Tx) error) error {
-	if a.cfg.NoMarks {
-		return a.db.Write(ctx, fn)
-	}
-	return a.db.Write(ctx, func(tx *sqlite.Tx) error {
-		return defaultapps.Keep(tx, func() error { return fn(tx) })
-	})
-}
+// marks returns the keeper of the marks for commands.
+func (a *Admin) marks() defaultapps.Keeper { return defaultapps.Keeper{Unsynced: a.cfg.Unsynced} }
 
-// writeOneBackend is write for a change of one backend.
-func (a *Admin) writeOneBackend(ctx context.Context, id string, fn func(tx *sqlite.Tx) error) error {
+// write is Database.Write for a change of the backend or service with this name. keep is the method of marks for that.
+func (a *Admin) write(ctx context.Context, keep func(*sqlite.Tx, string, func() error) error, name string, fn func(tx *sqlite.Tx) error) error {
 	if a.cfg.NoMarks {
 		return a.db.Write(ctx, fn)
 	}
 	return a.db.Write(ctx, func(tx *sqlite.Tx) error {
-		return defaultapps.KeepForBackend(tx, id, func() error { return fn(tx) })
+		return keep(tx, name, func() error { return fn(tx) })
 	})
 }

@@ -2,6 +2,7 @@ package admin_test
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/history"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/node/internal/operator/admin"
 	"github.com/edgeproxy/edgeproxy/node/internal/reports/warnings"
 	"github.com/edgeproxy/edgeproxy/node/internal/rows/defaultapps"
 )
@@ -31,6 +33,14 @@ func newPOP(t *testing.T, steps ...command) *pop {
 	return p
 }
 
+var undoSecondLast = command{"undo the change before the last", func(ctx context.Context, p *pop) error {
+	last, err := p.store.Changes(ctx, sqlite.ChangeQuery{Limit: 2})
+	if err != nil {
+		return err
+	}
+	return undoChange(last[1].ID).do(ctx, p)
+}}
+
 // TestAppsAtTheDefaultListener also checks that an export gives a new mesh the same apps.
 func TestAppsAtTheDefaultListener(t *testing.T) {
 	needs.Slow(t)
@@ -46,26 +56,38 @@ func TestAppsAtTheDefaultListener(t *testing.T) {
 		steps command
 		want  string
 	}{
-		"the only app":                {web, "web"},
-		"the only app has a fallback": {then(set("web", "fallback", "db"), web, db), "web"},
-		"a second app":                {then(web, db), "web"},
-		"a second app on purpose":     {then(web, db, set("db", "default", true)), "db web"},
-		"undo of --default":           {then(web, db, set("db", "default", true), undo), "web"},
-		"undo of that undo":           {then(web, db, set("db", "default", true), undo, undo), "db web"},
-		"an app that returns":         {then(web, db, removeBackend("w1"), web), "web"},
-		"an app of SQL that returns":  {then(insertBackend("web"), insertBackend("db"), removeBackend("web-sql"), web), "db web"},
-		"SQL beside a site":           {then(site, web, insertBackend("db"), setBackend("db-sql", "weight", 2)), "db"},
-		"a snapshot that is behind":   {unseenSQL, "web"},
-		"a removed service":           {then(database, db, removeService("db")), ""},
-		"a removed service of SQL":    {then(plainSQL("INSERT INTO services (app, listen) VALUES ('db', ':5432')"), insertBackend("db"), removeService("db")), ""},
-		"an app after a closed one":   {then(database, removeService("db"), web), ""},
-		"undo of --private":           {then(web, set("web", "private", true), undo), "web"},
-		"the end of --private":        {then(web, set("web", "private", true), set("web", "private", false)), ""},
-		"a file with two apps":        {apply(two), ""},
-		"a file that lists one":       {apply(two + "default_apps: [web]"), "web"},
-		"a file that lists another":   {then(web, db, apply("default_apps: [db]")), "db"},
-		"undo of that file":           {then(web, db, apply("default_apps: [db]"), undo), "web"},
-		"a list before the backends":  {then(site, apply("default_apps: [db]"), db), "db"},
+		"the first app":                      {web, "web"},
+		"the first app has a fallback":       {then(set("web", "fallback", "db"), web, db), "web"},
+		"a service in front of it":           {then(db, set("web", "fallback", "db"), web), "web"},
+		"a second app without a name":        {then(web, backend("x1", "")), "web"},
+		"a second app":                       {then(web, db), "web"},
+		"a second app on purpose":            {then(web, db, set("db", "default", true)), "db web"},
+		"undo of --default":                  {then(web, db, set("db", "default", true), undo), "web"},
+		"undo of that undo":                  {then(web, db, set("db", "default", true), undo, undo), "db web"},
+		"undo of --default for a new app":    {then(web, set("db", "default", true), insertBackend("db"), undoSecondLast), "web"},
+		"undo of a list with a new app":      {then(web, apply("default_apps: [web, db]"), undo, db), "web"},
+		"undo of a needless --default":       {then(insertBackend("web"), set("web", "default", true), undo), "web"},
+		"a misspelled app":                   {then(backend("w1", "wbe"), removeBackend("w1"), web), "web"},
+		"a corrected app":                    {then(backend("w1", "wbe"), setBackend("w1", "app", "web"), backend("x1", "wbe")), "web"},
+		"undo of a misspelled app's removal": {then(backend("x1", "wbe"), removeBackend("x1"), web, undoSecondLast), "web"},
+		"a repaired row":                     {then(web, plainSQL("INSERT INTO options VALUES ('services/web/restrict_typo', '1')"), db, set("web", "soft_limit", 5), plainSQL("DELETE FROM options")), "web"},
+		"a site takes the app":               {then(web, set("shop", "listen", ":81"), set("shop", "fallback", "web"), set("shop", "fallback", "")), ""},
+		"undo of that":                       {then(web, set("shop", "listen", ":81"), set("shop", "fallback", "web"), undo), "web"},
+		"a former fallback":                  {then(web, set("shop", "listen", ":81", "fallback", "db"), insertBackend("db"), set("shop", "fallback", "")), "web"},
+		"an app that returns":                {then(web, db, removeBackend("w1"), web), "web"},
+		"an app of SQL that returns":         {then(insertBackend("web"), insertBackend("db"), removeBackend("web-sql"), web), "db web"},
+		"SQL beside a site":                  {then(site, web, insertBackend("db"), setBackend("db-sql", "weight", 2)), "db"},
+		"a snapshot that is behind":          {unseenSQL, "web"},
+		"a removed service":                  {then(database, db, removeService("db")), ""},
+		"a removed service of SQL":           {then(plainSQL("INSERT INTO services (app, listen) VALUES ('db', ':5432')"), insertBackend("db"), removeService("db")), ""},
+		"an app after a closed one":          {then(database, removeService("db"), web), ""},
+		"undo of --private":                  {then(web, set("web", "private", true), undo), "web"},
+		"the end of --private":               {then(web, set("web", "private", true), set("web", "private", false)), ""},
+		"a file with two apps":               {apply(two), ""},
+		"a file that lists one":              {apply(two + "default_apps: [web]"), "web"},
+		"a file that lists another":          {then(web, db, apply("default_apps: [db]")), "db"},
+		"undo of that file":                  {then(web, db, apply("default_apps: [db]"), undo), "web"},
+		"a list before the backends":         {then(site, apply("default_apps: [db]"), db), "db"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newPOP(t, c.steps)
@@ -92,6 +114,33 @@ func TestDefaultIsRefusedIfItCannotWork(t *testing.T) {
 		if err := p.run(t.Context(), c); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", c.name, err, want)
 		}
+	}
+}
+
+func TestJoiningPOPHasNoFirstApp(t *testing.T) {
+	p := newPOP(t)
+	p.Admin = admin.New(admin.Config{Listen: func() string { return ":8080" }, Now: p.time, Unsynced: func() error { return api.ErrUnavailable }}, p.router, p)
+	for _, c := range []command{backend("d1", "db"), set("db", "soft_limit", 5), apply("backends: {d1: {app: db, region: eu, addr: '192.0.2.2:80'}}")} {
+		if err := p.run(t.Context(), c); !errors.Is(err, api.ErrUnavailable) || len(p.view(t).marks) > 0 {
+			t.Errorf("%s: %v, marks %v", c.name, err, p.view(t).marks)
+		}
+	}
+	must(t, p.run(t.Context(), then(database, backend("d1", "db"))))
+}
+
+// POPs of 1.1, and those with the setting app, ignore the marks.
+func TestRemovedAppLeavesItsFallbackRouted(t *testing.T) {
+	p := newPOP(t, database, backend("s1", "spare"), set("db", "fallback", "spare"))
+	_, err := p.DeleteApp(t.Context(), "db")
+	if v := p.view(t); err != nil || !v.marks["closed/spare"] || !v.Service("spare").Routed {
+		t.Errorf("%v, marks %v, routed: %v", err, v.marks, v.Service("spare").Routed)
+	}
+}
+
+func TestChangedServiceSaysThatItNeedsDefault(t *testing.T) {
+	s, err := newPOP(t, database).SetService(t.Context(), "web", api.ServicePatch{})
+	if err != nil || !s.NeedsDefault {
+		t.Errorf("%+v, %v", s, err)
 	}
 }
 

@@ -79,13 +79,11 @@ func (p *Plan) compareDefaultApps(f *File, prune bool) error {
 
 // markKeeper returns the function that marks the apps which the section does not list.
 func (f *File) markKeeper(cfg Config) func(defaultapps.Tx, func() error) error {
-	switch {
-	case f.defaultApps != nil:
-		return defaultapps.KeepListed
-	case cfg.NoMarks:
+	cfg.Marks.HasList = f.defaultApps != nil
+	if cfg.NoMarks && !cfg.Marks.HasList {
 		return func(_ defaultapps.Tx, change func() error) error { return change() }
 	}
-	return defaultapps.Keep
+	return cfg.Marks.Keep
 }
 
 func (p *Plan) writeDefaultApps(tx defaultapps.Tx) (err error) {
@@ -107,11 +105,7 @@ func defaultAppDifferences(apps []string, action string) (all []api.Difference) 
 
 // exportDefaultApps writes the section, unless a new mesh would serve the same apps without it.
 func exportDefaultApps(out *bytes.Buffer, db Rows) error {
-	draft, err := snapshot.NewDraft(db)
-	if err != nil {
-		return err
-	}
-	state, err := defaultapps.Read(draft)
+	state, err := defaultapps.Read(db)
 	if err != nil || !state.NeedsList() {
 		return err
 	}

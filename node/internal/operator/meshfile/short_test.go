@@ -11,7 +11,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/operator/meshfile"
-	"github.com/edgeproxy/edgeproxy/node/internal/rows/snapshot"
 	"pgregory.net/rapid"
 )
 
@@ -25,14 +24,6 @@ func (db tables) Rows(t sqlite.Table) ([][]any, error) {
 }
 func (tables) Delete(sqlite.Table, string) (bool, error)   { return false, nil }
 func (tables) Keys(sqlite.Table, string) ([]string, error) { return nil, nil }
-
-func (db tables) BackendApps(except string) ([]string, error) {
-	draft, err := snapshot.NewDraft(db)
-	if err != nil {
-		return nil, err
-	}
-	return draft.BackendApps(except)
-}
 
 func (db tables) Put(t sqlite.Table, id string, set map[string]any) error {
 	if db[t.Name] == nil {

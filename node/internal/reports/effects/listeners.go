@@ -105,7 +105,11 @@ func (c *comparison) compareListeners(app string) {
 	}
 	isNew := was.backends == 0 || !c.before.pop.Listener.Omits(c.Before, app)
 	if isNew && !c.NamesPlaces && c.after.apps[app].backends > 0 && c.after.pop.Listener.Omits(c.After, app) {
-		c.say(false, "no listener serves %s; the default listener needs --default, or default_apps in a file", subject(app))
+		remedy := "the default listener needs --default, or default_apps in a file"
+		if app == "" { // it can have no service
+			remedy = `give its backends an app, or write default_apps: [""] in a file`
+		}
+		c.say(false, "no listener serves %s; %s", subject(app), remedy)
 	}
 	reached := ways.Reached(c.Before, new(c.Before.Service(app)))
 	for _, other := range ways.Reached(c.After, new(c.After.Service(app))) {

@@ -1,11 +1,13 @@
 // Package defaultapps keeps commands, files and agents from adding an app to the default listener by accident.
 //
-//	err := defaultapps.Keep(tx, change)               // for any change
-//	err = defaultapps.KeepForBackend(tx, id, change) // faster, if it writes only one backend
-//	err = defaultapps.Open(tx, "web")                // inside a change, on purpose
+//	var k defaultapps.Keeper
+//	err := k.Keep(tx, change)               // for any change
+//	err = k.KeepForBackend(tx, id, change)  // faster, if it writes one backend
+//	err = k.KeepForService(tx, app, change) // or one service
+//	err = defaultapps.Open(tx, "web")       // inside a change, on purpose
 //
 // Each change gives the apps before and after it a mark in the table default_apps. An app is marked as served if the default
-// listener serves it before and after, or if it is the mesh's only app. Any other app is marked as closed. Marks outlive
+// listener serves it before and after, or if it is the mesh's first app. Any other app is marked as closed. Marks outlive
 // their apps, and closed wins, so a merge keeps closed what either side has closed. Plain SQL writes no mark.
 //
 // The package reads the transaction, because the POP's snapshot may be behind it. Package ways applies the marks.
@@ -13,6 +15,7 @@ package defaultapps
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 
@@ -28,16 +31,15 @@ type Tx interface {
 	Keys(t sqlite.Table, prefix string) ([]string, error)
 }
 
+// Keeper writes the marks of changes. The zero value is for an operator's command.
+type Keeper struct {
+	IsAgent  bool         // an agent may only be restarting, so the app that it removes stays the mesh's first
+	HasList  bool         // the change lists the apps of the default listener, so the first app is no exception
+	Unsynced func() error // returns an error while this POP waits for the rows of the others; may be nil
+}
+
 // Keep runs a change of tx, and then writes the marks.
-func Keep(tx Tx, change func() error) error { return keep(tx, change, true) }
-
-// KeepForUndo is Keep in the form that sqlite.Store.Undo takes.
-func KeepForUndo(tx *sqlite.Tx, undo func() error) error { return Keep(tx, undo) }
-
-// KeepListed is Keep for a change that lists the apps of the default listener. So a mesh's only app is no exception.
-func KeepListed(tx Tx, change func() error) error { return keep(tx, change, false) }
-
-func keep(tx Tx, change func() error, opensOnlyApp bool) error {
+func (k Keeper) Keep(tx Tx, change func() error) error {
 	before, err := Read(tx)
 	if err != nil {
 		return err
@@ -49,69 +51,53 @@ func keep(tx Tx, change func() error, opensOnlyApp bool) error {
 	if err != nil {
 		return err
 	}
-	return writeMarks(tx, before, after, opensOnlyApp)
+	return k.writeMarks(tx, before, after)
 }
 
-// KeepForBackend is Keep for a change of one backend. It reads only a few rows if the backend's app has a mark.
-func KeepForBackend(tx *sqlite.Tx, id string, change func() error) error {
-	old, err := tx.AppOfBackend(id)
-	if err != nil {
-		return err
-	}
-	if err := change(); err != nil {
-		return err
-	}
-	now, err := tx.AppOfBackend(id)
-	if err != nil {
-		return err
-	}
-	if isDone, err := areMarked(tx, slices.Compact(slices.Concat(old, now))); isDone || err != nil {
-		return err
-	}
-	others, err := readWithout(tx, id)
-	if err != nil {
-		return err
-	}
-	return writeMarks(tx, others.with(old), others.with(now), true)
-}
-
-// areMarked reports whether each app has a mark that Trim is not about to delete.
-func areMarked(tx *sqlite.Tx, apps []string) (bool, error) {
-	for _, app := range apps {
-		row, found, err := tx.Get(sqlite.DefaultApps, mesh.MarkServed+app)
-		if err == nil && !found {
-			row, found, err = tx.Get(sqlite.DefaultApps, mesh.MarkClosed+app)
-		}
-		if !found || goneSince(row) != 0 {
-			return false, err
-		}
-	}
-	return true, nil
-}
+// KeepForUndo is Keep in the form that sqlite.Store.Undo takes.
+func KeepForUndo(tx *sqlite.Tx, undo func() error) error { return Keeper{}.Keep(tx, undo) }
 
 // writeMarks writes the marks of the apps that exist before or after a change.
-func writeMarks(tx Tx, before, after State, opensOnlyApp bool) error {
+func (k Keeper) writeMarks(tx Tx, before, after State) error {
 	apps := maps.Clone(before.apps)
 	maps.Copy(apps, after.apps)
-	mayOpen := opensOnlyApp && !after.hasClosedMark()
-	for _, app := range slices.Sorted(maps.Keys(apps)) {
-		// The change has called Open, or it is an undo that has deleted the mark closed.
-		isOpened := after.has(mesh.MarkServed+app) && !before.has(mesh.MarkServed+app) || before.has(mesh.MarkClosed+app)
-		isOnlyApp := mayOpen && !before.apps[app] && after.isAlone(app)
-		var err error
-		switch {
-		case after.admits(app) && (before.Serves(app) || isOpened || isOnlyApp):
-			err = after.add(tx, mesh.MarkServed+app)
-		case before.Serves(app) && before.apps[app]: // only such a mark enters the history, so undo opens no other app
-			err = Close(tx, app)
-		default:
-			err = after.add(tx, mesh.MarkClosed+app)
+	if app, ok := before.onlyApp(); ok && !after.apps[app] && !k.IsAgent && !k.HasList {
+		// The mesh is as new, so that an operator can correct a misspelled name.
+		if _, err := tx.Delete(sqlite.DefaultApps, mesh.MarkServed+app); err != nil {
+			return err
 		}
+		delete(apps, app)
+		delete(after.marks, mesh.MarkServed+app)
+	}
+	for _, app := range slices.Sorted(maps.Keys(apps)) {
+		isFirst := !k.HasList && !before.apps[app] && after.isAlone(app) && after.admits(app)
+		if isFirst && k.Unsynced != nil {
+			if err := k.Unsynced(); err != nil {
+				return fmt.Errorf("cannot tell whether this is the mesh's first app, which the default listener would serve: %w, or try again in a moment", err)
+			}
+		}
+		err := writeMark(tx, before, after, app, isFirst)
 		if err := cmp.Or(err, after.renew(tx, mesh.MarkServed+app), after.renew(tx, mesh.MarkClosed+app)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// writeMark writes the mark of one app.
+func writeMark(tx Tx, before, after State, app string, isFirst bool) error {
+	served, closed := mesh.MarkServed+app, mesh.MarkClosed+app
+	isOpened := after.has(served) && !before.has(served) || before.has(closed) // by Open, or by an undo that has deleted closed
+	isTakenBack := before.has(served) && !after.has(served)                    // by the undo of Open
+	switch {
+	case before.isInvalid(app) && after.isInvalid(app): // the repaired row decides
+		return nil
+	case after.admits(app) && !isTakenBack && (before.Serves(app) || isOpened || isFirst):
+		return after.add(tx, served)
+	case before.Serves(app) && before.apps[app]: // only such a mark enters the history, so undo opens no other app
+		return Close(tx, app)
+	}
+	return after.add(tx, closed)
 }
 
 // add writes a mark if the state lacks it.
@@ -122,13 +108,18 @@ func (s State) add(tx Tx, id string) error {
 	return tx.Put(sqlite.DefaultApps, id, nil)
 }
 
-// Open lets the default listener serve an app. Call it only if State.Obstacle finds none after the change. Otherwise
-// a concurrent removal of the obstacle would open the app.
+// Open adds an app to the default listener, which has not served it. Call it only if State.Obstacle finds none after
+// the change. Otherwise a concurrent removal of the obstacle would open the app.
 func Open(tx Tx, app string) error {
-	if _, err := tx.Delete(sqlite.DefaultApps, mesh.MarkClosed+app); err != nil {
+	wasClosed, err := tx.Delete(sqlite.DefaultApps, mesh.MarkClosed+app)
+	if err != nil {
 		return err
 	}
-	return tx.Put(sqlite.DefaultApps, mesh.MarkServed+app, map[string]any{"gone_ms": nil})
+	columns := map[string]any{"gone_ms": nil}
+	if !wasClosed { // an undo has no mark closed to restore, so this one must enter the history
+		columns["was_served"] = int64(0)
+	}
+	return tx.Put(sqlite.DefaultApps, mesh.MarkServed+app, columns)
 }
 
 // Close takes an app off the default listener, which has served it.

@@ -13,11 +13,9 @@ import (
 // Source is one state of the routing database.
 type Source interface {
 	Rows(t sqlite.Table) ([][]any, error)
-	// BackendApps returns the apps of the backends that are not deleted, without the backend with the id except.
-	BackendApps(except string) ([]string, error)
 }
 
-// State has the apps of a mesh with their marks. It is immutable.
+// State has the apps of a mesh with their marks.
 type State struct {
 	services *mesh.Snapshot   // without backends and marks
 	apps     map[string]bool  // those that have a backend or a service, or that a service leads to
@@ -42,11 +40,25 @@ func readWithout(from Source, backend string) (s State, err error) {
 			s.marks[id] = row
 		}
 	}
-	apps, err := from.BackendApps(backend)
+	apps, err := backendApps(from, backend)
 	for i := range s.services.Services {
 		apps = append(apps, s.services.Services[i].App)
 	}
 	return s.with(slices.AppendSeq(slices.AppendSeq(apps, maps.Keys(s.services.Sites)), maps.Keys(s.services.NamedBy))), err
+}
+
+// backendApps returns the apps of the backends that are not deleted. In a transaction, it leaves out the backend except.
+func backendApps(from Source, except string) (apps []string, err error) {
+	if tx, ok := from.(*sqlite.Tx); ok {
+		return tx.BackendApps(except)
+	}
+	rows, err := from.Rows(sqlite.Backends)
+	for _, row := range rows {
+		if b, _ := mesh.ParseBackend(row); !b.Deleted { // the fields that are valid
+			apps = append(apps, b.App)
+		}
+	}
+	return apps, err
 }
 
 // with returns the state with further apps. It leaves out invalid names, which no POP serves.
@@ -68,19 +80,30 @@ func CheckName(app string) error {
 
 func (s State) has(id string) bool { return s.marks[id] != nil }
 
-func (s State) hasClosedMark() bool {
-	for id := range s.marks {
-		if strings.HasPrefix(id, mesh.MarkClosed) {
-			return true
-		}
+// onlyApp returns the app of the default listener if the mesh has no other app, and no mark of one.
+func (s State) onlyApp() (app string, ok bool) {
+	if len(s.apps) != 1 {
+		return "", false
 	}
-	return false
+	app = slices.Collect(maps.Keys(s.apps))[0]
+	return app, s.Serves(app) && (len(s.marks) == 0 || len(s.marks) == 1 && s.has(mesh.MarkServed+app))
 }
 
-// isAlone reports whether the mesh has no other apps than this one, and those of its --to and --fallback.
+// isInvalid reports whether a row that this POP cannot use closes an app.
+func (s State) isInvalid(app string) bool {
+	return s.services.Closed[app] != "" && !s.services.Service(app).Private
+}
+
+// isAlone reports whether the mesh has had no other apps than this one, and those of its --to and --fallback.
 func (s State) isAlone(app string) bool {
+	isOwn := func(other string) bool { return other == app || app != "" && s.services.NamedBy[other] == app }
 	for other := range s.apps {
-		if other != app && s.services.NamedBy[other] != app {
+		if !isOwn(other) {
+			return false
+		}
+	}
+	for id := range s.marks {
+		if other, isServed := strings.CutPrefix(id, mesh.MarkServed); !isServed || !isOwn(other) {
 			return false
 		}
 	}
