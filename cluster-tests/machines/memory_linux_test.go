@@ -19,6 +19,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"golang.org/x/sync/errgroup"
 )
 
 const downloadSize = 1 << 20
@@ -60,10 +61,8 @@ func testMemoryLimits(t *testing.T, cases ...memoryCase) {
 			if strings.Contains(status, "is out of memory") == test.fits {
 				t.Error("status is wrong about the memory")
 			}
-			for _, res := range downloads {
-				if err := readDownload(res, nil); err != nil {
-					t.Fatal("a download was cut: ", err)
-				}
+			if err := finishDownloads(downloads); err != nil {
+				t.Fatal("a download was cut: ", err)
 			}
 			harness.Eventually(t, time.Minute, p.checkRecovery)
 			if events := p.shell("cd /sys/fs/cgroup; cat memory.events || cat memory/memory.oom_control"); !strings.Contains(events, "oom_kill 0") {
@@ -170,6 +169,16 @@ func (p *smallPOP) beginDownloads(n int) (begun []*http.Response) {
 	}
 	clients.Wait()
 	return begun
+}
+
+// finishDownloads reads 20 at a time. One after the other, their small windows would take longer than their deadline.
+func finishDownloads(downloads []*http.Response) error {
+	var readers errgroup.Group
+	readers.SetLimit(20)
+	for _, res := range downloads {
+		readers.Go(func() error { return readDownload(res, nil) })
+	}
+	return readers.Wait()
 }
 
 // checkRecovery returns an error unless the POP caches again, and takes more clients than it does in any case.

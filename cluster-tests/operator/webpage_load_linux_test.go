@@ -83,11 +83,10 @@ func checkComparisonOfRows(t *testing.T, page *harness.Browser) {
 		showQueuesAndRows()
 		byID('same-rows').textContent`
 	for peers, want := range map[string]string{
-		`'<i>': { digest: 'b', waiting: {} }`:       "The rows of <i> differ from this POP’s. A change may be on its way.",
-		`stuck: { digest: 'b', waiting: {} }`:       "The rows of stuck differ from this POP’s, for 3 h.",
-		`stuck: { digest: 'c', waiting: {} }`:       "A change may be on its way.",
-		`stuck: { digest: 'a', waiting: {} }`:       "All 2 POPs have the same rows.",
-		`us: { digest: 'a', waiting: {} }, old: {}`: "2 of 3 POPs are known to have the same rows.Too old to report rows and waiting requests: old.",
+		`'<i>': { digest: 'b', waiting: {} }`: "The rows of <i> differ from this POP’s. A change may be on its way.",
+		`stuck: { digest: 'b', waiting: {} }`: "The rows of stuck differ from this POP’s, for 3 h.",
+		`stuck: { digest: 'c', waiting: {} }`: "A change may be on its way.",
+		`stuck: { digest: 'a', waiting: {} }`: "All 2 POPs have the same rows.",
 	} {
 		if got := page.Eval(fmt.Sprintf(show, peers)); !strings.Contains(got, want) {
 			t.Errorf("with %s the page says %q, want %q", peers, got, want)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
+	"github.com/edgeproxy/edgeproxy/internal/protocol"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
@@ -130,7 +131,7 @@ func newLyingPOP(t testing.TB, key, name string) *lyingPOP {
 // helloFrame returns the first frame on a stream, by which the lying POP introduces
 // itself under a name. It is that of a POP without records.
 func (x *lyingPOP) helloFrame(name string) []byte {
-	b := wire.AppendUvarint(wire.AppendUvarint(nil, 1), 1)
+	b := wire.AppendUvarint(wire.AppendUvarint(nil, protocol.Oldest), protocol.Current)
 	for _, s := range []string{name, fmt.Sprintf("%016x", rand.Uint64())} {
 		b = append(wire.AppendUvarint(b, uint64(len(s))), s...)
 	}

@@ -75,7 +75,7 @@ var (
 	// Time is for a test that is too slow for a plain "go test". Nearly all tests of whole POPs are.
 	Time = Need{name: "time", level: levelLocal}
 	// CPU is for a test that keeps a core busy. Such tests run one at a time, beside fewer others.
-	CPU = Need{name: "much CPU", level: levelLocal, lock: "cpu", weight: budget / 3}
+	CPU = Need{name: "much CPU", level: levelLocal, lock: "cpu", weight: budget / 6}
 	// Quiet is for a test that mostly waits, but fails if a POP misses one of its own short timeouts.
 	// It runs on an idle machine, beside a few others of its kind.
 	Quiet = Need{name: "a quiet machine", level: levelAll, weight: quietMachine}
