@@ -37,7 +37,7 @@ func measureAlone(t *testing.T, cfg config) *results {
 
 // TestPeersStart: each peer serves a request at each layer, tuned and with its defaults.
 func TestPeersStart(t *testing.T) {
-	needs.Declare(t, needs.Root, needs.Debian("caddy", "haproxy", "libnginx-mod-stream", "nginx-light", "php-fpm"))
+	needs.Declare(t, needs.Variant, needs.Root, needs.Debian("caddy", "haproxy", "libnginx-mod-stream", "nginx-light", "php-fpm"))
 	measureAlone(t, config{measures: allMeasures(), targets: slices.DeleteFunc(slices.Clone(defaultTargets), isEdgeproxy)}) // no rounds
 }
 

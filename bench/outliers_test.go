@@ -12,7 +12,7 @@ import (
 
 // TestOutliers: a fault of 2 s gives the figures of the chosen rows. By default, the peers lose half of their visitors, and no proxy repeats a visit.
 func TestOutliers(t *testing.T) {
-	needs.Declare(t, needs.Root, needs.Debian("haproxy", "nginx-light"))
+	needs.Declare(t, needs.Variant, needs.Root, needs.Debian("haproxy", "nginx-light"))
 	cfg := config{
 		rounds: 1, seeds: 1, parallel: 12, window: 150 * time.Millisecond, measures: []measure{outliersMeasure()}, rows: []string{"busy.500", "paths"},
 		targets: []string{edgeproxy, edgeproxyRetry, haproxy, haproxyDefault, nginx, nginxDefault},

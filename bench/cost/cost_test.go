@@ -22,7 +22,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestSmallFleetsHaveTheirFigures(t *testing.T) {
-	needs.Declare(t, needs.Root, needs.Debian("etcd-server"))
+	needs.Declare(t, needs.Variant, needs.Root, needs.Debian("etcd-server"))
 	var out bytes.Buffer
 	if err := run(t.Context(), strings.Fields("-fleets etcd,checks,agents -backends 10 -idle 1s -window 100ms -json fleet"), &out); err != nil {
 		t.Fatal(err)

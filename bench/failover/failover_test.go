@@ -14,7 +14,7 @@ import (
 )
 
 func TestTargetsOutlastAPause(t *testing.T) {
-	needs.Declare(t, needs.Root, needs.Debian("haproxy", "iproute2"))
+	needs.Declare(t, needs.Variant, needs.Root, needs.Debian("haproxy", "iproute2"))
 	cfg, err := parseFlags(strings.Fields("-rows long-pause -targets default,haproxy -seeds 1 -json"))
 	if err != nil {
 		t.Fatal(err)

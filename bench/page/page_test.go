@@ -18,7 +18,7 @@ import (
 
 // TestOneRound checks that every target has every time, and that none beats the lines.
 func TestOneRound(t *testing.T) {
-	needs.Declare(t, needs.Root, needs.Debian("caddy", "chromium", "iproute2", "nginx-light"))
+	needs.Declare(t, needs.Variant, needs.Root, needs.Debian("caddy", "chromium", "iproute2", "nginx-light"))
 	var out bytes.Buffer
 	if err := run(t.Context(), []string{"-rounds=1", "-silence=1s", "-targets=edgeproxy,nginx,caddy", "-json"}, &out, io.Discard); err != nil {
 		t.Fatal(err)

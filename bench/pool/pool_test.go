@@ -19,7 +19,7 @@ import (
 )
 
 func TestTargetsServeTheTrace(t *testing.T) {
-	needs.Declare(t, needs.Root, needs.Debian("haproxy", "iproute2"))
+	needs.Declare(t, needs.Variant, needs.Root, needs.Debian("haproxy", "iproute2"))
 	for _, args := range []string{"-targets hard,leastconn,spill,central", "-setup cut -apart 10ms -targets regional-pairs,spill,central"} {
 		wantServed(t, args+" -seeds 1 -window 1s -json")
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 func TestTargetsPlayAllSituations(t *testing.T) {
-	needs.Declare(t, needs.Root, needs.Debian("haproxy", "iproute2"))
+	needs.Declare(t, needs.Variant, needs.Root, needs.Debian("haproxy", "iproute2"))
 	cfg, err := parseFlags(strings.Fields("-targets key,table,hash -seeds 1 -clients 4"))
 	if err != nil {
 		t.Fatal(err)

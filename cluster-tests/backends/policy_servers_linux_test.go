@@ -245,7 +245,7 @@ func (w *sqlWriter) waitFor(t *testing.T, member int) (at time.Time) {
 // TestPolicyPatroni puts three POPs and HAProxy in front of Patroni, adds a replica, switches over and kills the
 // primary. No client of a POP reaches a replica, and writes resume at most 0.5 s later than through HAProxy.
 func TestPolicyPatroni(t *testing.T) {
-	needs.Declare(t, needs.Stopwatch, needs.Root, needsPatroni, needs.Debian("haproxy"))
+	needs.Declare(t, needs.Variant, needs.Stopwatch, needs.Root, needsPatroni, needs.Debian("haproxy")) // on a busy machine, Patroni gives its switchover up
 	m, network := harness.NewNetMesh(t, 3, "EDGEPROXY_LOG_LEVEL=info")
 	host, p := network.HostAddr(), m.POPs[0]
 	cluster := startPatroni(t, host)

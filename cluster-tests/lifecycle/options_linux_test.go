@@ -111,7 +111,7 @@ func changeEachOption(d *deployment) {
 }
 
 // notOptions are the flags of "service set" that store no option of their own.
-var notOptions = []string{"force", "wait", "add-host", "remove-host"}
+var notOptions = []string{"force", "wait", "default", "add-host", "remove-host"}
 
 // checkEachFlagIsChanged fails the test if "service set" has a flag that optionChanges lacks.
 func checkEachFlagIsChanged(d *deployment) {

@@ -15,7 +15,7 @@ import (
 )
 
 func TestLintianFindsNoError(t *testing.T) {
-	needs.Declare(t, needs.Debian("lintian"))
+	needs.Declare(t, needs.Variant, needs.Debian("lintian"))
 	if out, err := harness.RunTool(5*time.Minute, "", "lintian", "--allow-root", "--fail-on", "error", builtPackages(t)[0]); err != nil {
 		t.Errorf("%v\n%s", err, out)
 	}

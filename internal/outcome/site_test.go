@@ -164,15 +164,15 @@ func (w *world) breakPart(p part) (description string, fits func(outcome.Outage)
 }
 
 func shortOrLong(short, long int) int {
-	if needs.Long() {
+	if needs.Variant.IsMet() {
 		return long
 	}
 	return short
 }
 
 func TestInventedOutagesAreNamed(t *testing.T) {
-	if needs.Long() {
-		needs.Declare(t, needs.CPU)
+	if needs.Variant.IsMet() {
+		needs.Declare(t, needs.Variant, needs.CPU)
 	}
 	runs, named := shortOrLong(100, 1000), 0
 	for seed := range runs {
@@ -197,8 +197,8 @@ func TestInventedOutagesAreNamed(t *testing.T) {
 }
 
 func TestInventedNoiseRaisesNothing(t *testing.T) {
-	if needs.Long() {
-		needs.Declare(t, needs.CPU)
+	if needs.Variant.IsMet() {
+		needs.Declare(t, needs.Variant, needs.CPU)
 	}
 	for seed := range shortOrLong(2, 12) {
 		w := newWorld(seed)

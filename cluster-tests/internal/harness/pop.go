@@ -1,6 +1,7 @@
 package harness
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -129,10 +130,10 @@ func (p *POP) state() string {
 
 // Command returns edgeproxy with these arguments and the POP's environment, ready to run.
 func (p *POP) Command(args ...string) *exec.Cmd {
-	program := Binary
-	if p.Program != "" {
-		program = p.Program
-	}
+	return p.commandOf(cmp.Or(p.Program, Binary), args...)
+}
+
+func (p *POP) commandOf(program string, args ...string) *exec.Cmd {
 	all := append([]string{program}, args...)
 	if p.Netns != "" {
 		all = append([]string{"ip", "netns", "exec", p.Netns}, all...) // ip becomes edgeproxy and keeps its process id
@@ -315,7 +316,11 @@ func (p *POP) Kill(t testing.TB) {
 // Run runs another edgeproxy command in the POP's environment and waits for its end.
 func (p *POP) Run(t testing.TB, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
-	cmd := p.Command(args...)
+	return runToEnd(t, p.Command(args...))
+}
+
+func runToEnd(t testing.TB, cmd *exec.Cmd) (code int, stdout, stderr string) {
+	t.Helper()
 	var out, errs strings.Builder
 	cmd.Stdout, cmd.Stderr = &out, &errs
 	timer := time.AfterFunc(WaitTimeout, func() { _ = cmd.Process.Kill() })

@@ -16,7 +16,7 @@ import (
 // have time to spare. After that it never waits, so tests cannot block each other. The kernel
 // unlocks the tickets of a killed program.
 var (
-	budget = 48 * runtime.GOMAXPROCS(0) // POPs in tests mostly wait
+	budget = 36 * runtime.GOMAXPROCS(0) // POPs in tests mostly wait
 	// minimum is the number of POPs that may run however busy the machine is.
 	minimum = 2 * runtime.GOMAXPROCS(0)
 )

@@ -75,7 +75,7 @@ var (
 	// Time is for a test that is too slow for a plain "go test". Nearly all tests of whole POPs are.
 	Time = Need{name: "time", level: levelLocal}
 	// CPU is for a test that keeps a core busy. Such tests run one at a time, beside fewer others.
-	CPU = Need{name: "much CPU", level: levelLocal, lock: "cpu", weight: budget / 6}
+	CPU = Need{name: "much CPU", level: levelLocal, lock: "cpu", weight: budget / 4}
 	// Quiet is for a test that mostly waits, but fails if a POP misses one of its own short timeouts.
 	// It runs on an idle machine, beside a few others of its kind.
 	Quiet = Need{name: "a quiet machine", level: levelAll, weight: quietMachine}
@@ -173,7 +173,6 @@ func Check(t testing.TB, needs ...Need) {
 
 // Slow skips a package's test that takes over 0.3 s, unless -run or EDGEPROXY_TEST is given.
 // Unlike a test that needs Time, it keeps its place among the package's tests.
-// Call it in the test function itself, where .ci/run finds it.
 func Slow(t *testing.T) {
 	t.Helper()
 	if chosenLevel() == levelPlain && flag.Lookup("test.run").Value.String() == "" {

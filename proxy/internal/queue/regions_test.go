@@ -17,8 +17,8 @@ const (
 
 // poolSeeds returns the number of traces for a slow test.
 func poolSeeds(t *testing.T) uint64 {
-	if needs.Long() {
-		needs.Declare(t, needs.CPU)
+	if needs.Variant.IsMet() {
+		needs.Declare(t, needs.Variant, needs.CPU)
 		return 5
 	}
 	needs.Slow(t)
