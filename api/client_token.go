@@ -20,8 +20,20 @@ const tokenFileHeader = "Edgeproxy-Token-File"
 // LocalTokens says where a client that was given no token looks for one. Only a POP with api_token needs
 // this, because any other names its token file itself.
 type LocalTokens struct {
-	Databases []string // of POPs of this machine; the client sends the run token of the one that has its address
-	Fallback  string   // is sent if no token file names the client's address
+	Databases []string       // of POPs of this machine; the client sends the run token of the one that has its address
+	Settings  []SettingToken // for POPs whose token file the client cannot read
+}
+
+// SettingToken is the api_token in the settings file of a POP. It outlasts the POP's run, and any user can listen at
+// a free port. So a client sends it only to that POP's address, and never if it can read that POP's token file.
+type SettingToken struct {
+	Token     string
+	API       string   // listen address of the POP's API
+	Databases []string // paths that the POP's database can have
+}
+
+func (s SettingToken) hasTokenFile() bool {
+	return runtoken.Latest(s.Databases, func(f runtoken.File) bool { return f.Token != "" }).Token != ""
 }
 
 // SetLocalTokens must be called before the first request.
@@ -88,16 +100,16 @@ func (c *Client) sendAuthorized(req *http.Request) (*http.Response, error) {
 
 // withToken returns a copy of req with the token that is valid now, if there is one.
 func (c *Client) withToken(req *http.Request) (*http.Request, error) {
-	run, err := c.findRunToken(req.Context())
+	found, err := c.findToken(req.Context())
 	if err != nil {
 		return nil, err
 	}
 	req = req.Clone(req.Context())
-	if token := cmp.Or(c.token, run.Token, c.local.Fallback); token != "" {
+	if token := cmp.Or(c.token, found.Token); token != "" {
 		req.Header.Set("Authorization", "Bearer "+token)
 	}
-	if run.Token != "" && req.URL.Scheme == "http" {
-		req.URL.Host = dialAddr(run.API) // localhost has two addresses, and another program may listen at the other one
+	if found.Token != "" && req.URL.Scheme == "http" {
+		req.URL.Host = dialAddr(found.API) // localhost has two addresses, and another program may listen at the other one
 	}
 	if req.GetBody != nil {
 		req.Body, err = req.GetBody()
@@ -105,9 +117,9 @@ func (c *Client) withToken(req *http.Request) (*http.Request, error) {
 	return req, err
 }
 
-// findRunToken reads the token file of the client's POP. It returns the zero File if there is none, or if the
-// client was given a token.
-func (c *Client) findRunToken(ctx context.Context) (runtoken.File, error) {
+// findToken returns the token and the address of the client's POP, from its token file or else from its settings.
+// It returns the zero File if there is none, or if the client was given a token.
+func (c *Client) findToken(ctx context.Context) (runtoken.File, error) {
 	if c.token != "" {
 		return runtoken.File{}, nil
 	}
@@ -115,7 +127,15 @@ func (c *Client) findRunToken(ctx context.Context) (runtoken.File, error) {
 	if f := runtoken.Read(path); f.IsLocal && c.isNamedBy(f) {
 		return f, nil
 	}
-	return runtoken.Latest(c.local.Databases, c.isNamedBy), err
+	if f := runtoken.Latest(c.local.Databases, c.isNamedBy); f.Token != "" {
+		return f, err
+	}
+	for _, s := range c.local.Settings {
+		if f := (runtoken.File{Token: s.Token, API: s.API}); f.Token != "" && c.isNamedBy(f) && !s.hasTokenFile() {
+			return f, err
+		}
+	}
+	return runtoken.File{}, err
 }
 
 // askForTokenFile returns the path that a POP on loopback names, or "". It remembers the answer.
@@ -154,6 +174,9 @@ func dialAddr(listen string) string {
 	base, err := parseBaseURL(listen)
 	if err != nil {
 		return ""
+	}
+	if strings.EqualFold(base.Hostname(), "localhost") {
+		return "127.0.0.1:" + base.Port() // a POP listens only there
 	}
 	return base.Host
 }

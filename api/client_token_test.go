@@ -91,14 +91,15 @@ func (s *tokenServer) writeFile(t *testing.T, f runtoken.File) {
 
 func TestClientChoosesItsToken(t *testing.T) {
 	for name, c := range map[string]struct {
-		given, host, fileHost, want string
-		isNamed, isLocal, isKnown   bool
+		given, host, fileHost, settingHost, want string
+		isNamed, isLocal, isKnown                bool
 	}{
 		"a given token wins":                 {given: "given", isNamed: true, isLocal: true, want: "given"},
 		"named and local":                    {isNamed: true, isLocal: true, want: "run"},
 		"localhost":                          {host: "localhost", isNamed: true, isLocal: true, want: "run"},
 		"named, but of a POP with api_token": {isNamed: true, want: "fallback"},
 		"named, but for another address":     {fileHost: "127.0.0.2", isNamed: true, isLocal: true, want: "fallback"},
+		"api_addr has localhost":             {settingHost: "localhost", want: "fallback"},
 		"known, of a POP at all addresses":   {fileHost: "[::]", isKnown: true, want: "run"},
 		"known, but for another address":     {fileHost: "127.0.0.2", isKnown: true, want: "fallback"},
 	} {
@@ -106,7 +107,7 @@ func TestClientChoosesItsToken(t *testing.T) {
 			s := startTokenServer(t, c.isNamed)
 			at := func(host string) string { return strings.Replace(s.addr, "127.0.0.1", cmp.Or(host, "127.0.0.1"), 1) }
 			s.writeFile(t, runtoken.File{Token: "run", API: at(c.fileHost), IsLocal: c.isLocal})
-			client, local := dialTest(t, at(c.host), c.given), LocalTokens{Fallback: "fallback"}
+			client, local := dialTest(t, at(c.host), c.given), LocalTokens{Settings: []SettingToken{{Token: "fallback", API: at(c.settingHost)}}}
 			if c.isKnown {
 				local.Databases = []string{s.db}
 			}

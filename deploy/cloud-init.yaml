@@ -23,6 +23,7 @@ write_files:
       cluster_key: "@/etc/edgeproxy/cluster.key"
       join: 203.0.113.10:7946
       listen_addr: "off"
+      api_addr: 127.0.0.1:8180
       api_token: "@/etc/edgeproxy/api.token"
 runcmd:
   - curl -fsSLo /run/edgeproxy.deb https://packages.example.com/edgeproxy_1.1.0_amd64.deb
