@@ -7,6 +7,6 @@ func (n *Node) issueRunToken() {
 	var err error
 	n.runToken, err = runtoken.Issue(n.cfg.DBPath, n.addrs.API, n.cfg.APIToken == "", n.opts.Estate.Succeeds())
 	if err != nil {
-		n.log.Error().Err(err).Msg("cannot write a token file beside the database or in memory, so commands can only read: make the database's directory writable or set api_token, and restart the POP")
+		n.log.Error().Err(err).Msg("cannot write the token file, so commands need --token: make the database's directory writable, and restart the POP")
 	}
 }

@@ -1,6 +1,7 @@
 package runtoken_test
 
 import (
+	"encoding/json"
 	"errors"
 	"os"
 	"path/filepath"
@@ -62,6 +63,25 @@ func TestFileIsInMemoryIfTheDiskTakesNoWrite(t *testing.T) {
 	issued.Close()
 	if _, err := os.Stat(issued.Path); !strings.HasPrefix(issued.Path, "/dev/shm/") || err == nil {
 		t.Errorf("%s is not in memory, or it stays", issued.Path)
+	}
+}
+
+func TestEndedTokenIsKeptOnlyIfItsFileIsStillRight(t *testing.T) {
+	for name, c := range map[string]struct {
+		old    runtoken.File
+		isKept bool
+	}{
+		"same settings":       {runtoken.File{Token: "ended", API: api}, true},
+		"another address":     {runtoken.File{Token: "ended", API: "127.0.0.1:8181"}, false},
+		"api_token was added": {runtoken.File{Token: "ended", API: api, IsLocal: true}, false},
+	} {
+		db := filepath.Join(t.TempDir(), strings.Repeat("x", 249)) // the write fails, because its temporary name is too long
+		body, err := json.Marshal(c.old)
+		must(t, err, os.WriteFile(runtoken.Path(db), body, 0o600))
+		issued, err := runtoken.Issue(db, api, false, false)
+		if (issued.Token == "ended") != c.isKept || (err == nil) != c.isKept {
+			t.Errorf("%s: got the token %s, and the error %v", name, issued.Token, err)
+		}
 	}
 }
 
