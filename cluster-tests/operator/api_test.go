@@ -108,8 +108,11 @@ func TestHostAndOrigin(t *testing.T) {
 	if w := p.Backends(t)["sa-1"].Weight; w != 1 {
 		t.Errorf("weight %d after requests that were refused", w)
 	}
-	if a := p.MustRequest(t, "GET", "/debug/pprof/heap", ""); a.Code != 403 {
-		t.Errorf("pprof without a token: %d, want 403", a.Code)
+	if a := p.MustRequest(t, "GET", "/debug/pprof/heap", "", "Authorization: "); a.Code != 401 {
+		t.Errorf("pprof without a token: %d, want 401", a.Code)
+	}
+	if a := p.MustRequest(t, "GET", "/debug/pprof/heap", ""); a.Code != 200 {
+		t.Errorf("pprof with the run token: %d, want 200", a.Code)
 	}
 }
 
