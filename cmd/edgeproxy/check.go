@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -39,9 +40,9 @@ Without flags, EDGEPROXY_CONFIG, EDGEPROXY_DB_PATH or ./routing.db, it checks
 the installed POP, with the settings, database and user of its systemd unit.
 A unit that keeps restarting is a problem.
 
-If a POP is running, check also prints its repairs and warnings. It finds that
-POP as "edgeproxy status" does. The POP is not disturbed, and its ports count as
-free. The database need not exist yet, unless --db names it.
+If a POP is running, check also prints its repairs, warnings and advice. It finds
+that POP as "edgeproxy status" does. The POP is not disturbed, and its ports
+count as free. The database need not exist yet, unless --db names it.
 
 The exit code is 2 if there is a problem. Warnings do not count.`,
 		Example: `  edgeproxy check
@@ -134,7 +135,7 @@ func check(c *cli, cmd *cobra.Command) (err error) {
 			var problems []string
 			problems, database = checkFiles(cmd, cfg, running)
 			lines = append(lines, problems...)
-			for _, sentence := range node.CheckAdvice(cmd.Context(), cfg) {
+			for _, sentence := range adviceOn(cmd.Context(), cfg, running) {
 				c.printStderr("advice: " + sentence)
 			}
 		}
@@ -170,6 +171,17 @@ func check(c *cli, cmd *cobra.Command) (err error) {
 	_, err = fmt.Fprintf(c.stdout, "ok: %s, %s, %s\n",
 		cmp.Or(cfg.File, "settings"), database, cmp.Or(cfg.GeoIPPath, "embedded country database"))
 	return err
+}
+
+// adviceOn returns the advice on the settings and the database, and then that of the running POP.
+func adviceOn(ctx context.Context, cfg *config.Config, running api.Status) []string {
+	sentences := node.CheckAdvice(ctx, cfg)
+	for _, w := range running.Advice {
+		if !slices.Contains(sentences, w.Text) {
+			sentences = append(sentences, w.String())
+		}
+	}
+	return sentences
 }
 
 // checkFiles returns the problems of the GeoIP file and the database, and the name of the database. That is the file
