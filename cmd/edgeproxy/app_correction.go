@@ -79,9 +79,6 @@ func (a *appCorrection) advice(shell *shellWriter, succeeded bool) []string {
 	if serviceExists := succeeded || a.argumentIsHost(); line.name == "service add" && serviceExists {
 		line.name = "service set"
 	}
-	if line.name == "service remove" && !a.cmd.Flags().Changed("with-backends") {
-		line.name += " --with-backends" // or else the site would become public
-	}
 	if succeeded && a.remover() != "" {
 		removal = shell.format(a.typed.sibling(a.remover())) + "; " // with &&, a second attempt would stop here
 	}

@@ -32,7 +32,7 @@ the rows are replicated. A loopback backend then belongs to that POP.
 | other | [lab] [version] [completion] |
 
 A command finds the POP of its machine by ~routing.db.pop~ in the current directory or beside
-~EDGEPROXY_DB_PATH~, or else at the API of the package's service, ~127.0.0.1:8180~. In a secured mesh, run it with ~sudo~.
+~EDGEPROXY_DB_PATH~, or else at the API of the package's service, ~127.0.0.1:8180~. Run it with ~sudo~, or as the POP's user.
 Most commands have these flags:
 
 | flag | meaning |
