@@ -220,7 +220,7 @@ func (s *setupCommand) start(ctx context.Context, m *setup.Machine, service bool
 
 // describeAccess returns lines that say who can reach the apps and the API of a POP.
 func describeAccess(c *config.Config) string {
-	text := fmt.Sprintf("Every client that reaches %s can connect to the mesh's only app,\neven on 127.0.0.1, and to apps that you add by SQL or with --default.\n", c.Listen)
+	text := fmt.Sprintf("Every client that reaches %s can connect to the mesh's first app,\neven on 127.0.0.1, and to apps that you add by SQL or with --default.\n", c.Listen)
 	if c.Listen == config.Off {
 		text = "An app is reachable only through a service:\n  edgeproxy service add APP --listen :PORT\n"
 	}
