@@ -310,3 +310,24 @@ func TestKeyLeavesABackendThatHangsUpForGood(t *testing.T) {
 		t.Errorf("the key has gone from %s to %s, and is at %s", first.ID, second, p.visit(1)[0])
 	}
 }
+
+func TestKeyWithoutBindingTakesTheBackendOfItsCookie(t *testing.T) {
+	p := newKeyedPOP(time.Hour, nil, fourBackends...)
+	pick := func(room int, remembered string) (backend string, isAssigned bool) {
+		q := roomQuery(room)
+		q.KeyToken = sticky.Token("web", remembered)
+		c := p.PickSession(q, sticky.Session{Waits: true}, p.now, 0)
+		c.Slot.Release(0)
+		return c.Backend.ID, p.KeyBinding(q, p.now).IsAssigned
+	}
+	for room, id := range fourBackends {
+		for _, remembered := range []string{id, "web-1"} { // the binding beats the second cookie
+			if got, isAssigned := pick(room, remembered); got != id || !isAssigned {
+				t.Errorf("with a cookie for %s, room %d gets %s; assigned: %t", remembered, room, got, isAssigned)
+			}
+		}
+	}
+	if _, isAssigned := pick(9, "web-9"); isAssigned {
+		t.Error("a cookie for a backend that has gone makes a key assigned")
+	}
+}
