@@ -45,6 +45,9 @@ func (b Binding) Provisional(now time.Time) time.Duration {
 	return time.Duration(ahead) * time.Millisecond
 }
 
+// Time returns when the key got its backend, in unix ms.
+func (b Binding) Time() int64 { return max(b.Rank, -b.Rank) }
+
 // movedTo returns a binding that beats this one, even if that has come from a clock that is ahead.
 func (b Binding) movedTo(backend string, now time.Time) Binding {
 	b.Backend, b.Rank = backend, max(now.UnixMilli(), b.Rank+1)

@@ -5,7 +5,7 @@
 //
 //	backend := table.Use(k, now).Backend
 //	if backend == "" {
-//		backend = table.Bind(k, "", first, now) // first has the highest Score
+//		backend = table.Bind(k, "", first, now) // first is the result of Choose
 //	}
 //
 //	body := affinitykey.Encode(table.TakeNews(), now) // for the other POPs, which call Decode and Table.Merge
@@ -13,5 +13,5 @@
 // A key can be a secret, so only its hash gets here. A new key's backend follows from that hash, so POPs agree without
 // a message. The binding then keeps the key there when backends or loads change. It is a last-writer-wins register, see Merge.
 //
-// Package route chooses the backends, and package bindings sends the messages.
+// Package route gathers the facts for Choose, and package bindings sends the messages.
 package affinitykey

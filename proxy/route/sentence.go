@@ -66,6 +66,9 @@ func (e *Explanation) decision() string {
 		const text = "%s goes to %s: the client used this backend before (affinity). It has lost %s, and returns if it has to wait while that is far less busy."
 		return fmt.Sprintf(text, from, chosen, e.Lost)
 	}
+	if e.KeyLeaves != "" && e.Chosen == "" {
+		return fmt.Sprintf("%s waits: its key is bound to %s, which this POP has yet to get.", from, e.KeyLeaves)
+	}
 	if e.KeyLeaves != "" && e.Chosen != "" {
 		return fmt.Sprintf("%s goes to %s: its key is bound to %s, which takes no clients of this service, so the next backend of its hash serves it.", from, chosen, e.KeyLeaves)
 	}

@@ -27,6 +27,9 @@ func (q *queue) extraPauseLocked(t *turn) time.Duration {
 	}
 	length := time.Duration(q.turns.Len())
 	longest := length * pausePerTurn
+	if t.step.Choice.AwaitsTable { // also beyond its deadline
+		return rand.N(longest)
+	}
 	ofJob := min(length*pausePerJob, (time.Since(t.goal.Since)-jobWait)/2, maxJobPause)
 	if isOldest := t.at.Prev() == nil; ofJob > longest && !isOldest {
 		longest, t.becameOldest = ofJob, make(chan struct{}, 1)

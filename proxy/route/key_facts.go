@@ -1,0 +1,159 @@
+package route
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
+	"github.com/edgeproxy/edgeproxy/internal/replicas"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// This file gathers the facts from which affinitykey.Choose decides.
+
+// maxLateness is the age of a binding up to which its clients wait for a backend that this POP lacks. That may never come,
+// so another backend serves them afterwards. The key stays all the same.
+const maxLateness = time.Minute
+
+// awaitedNews is the Choice.Awaits of clients that wait for a binding or its backend. So the queue lets others pass them.
+var awaitedNews = new(Slot)
+
+// KeySource gets the bindings of the other POPs.
+type KeySource interface {
+	// AwaitsSessions reports whether this POP has yet to get them, and may still wait for them.
+	AwaitsSessions() bool
+}
+
+// SetKeySource lets clients with an unknown key wait while source does. Call it before the first pick.
+func (r *Router) SetKeySource(source KeySource) { r.keySource = source }
+
+// choose decides for a key without a working backend, and reports whether any backend works.
+func (k *keySearch) choose() (d affinitykey.Decision, hasWorking bool) {
+	f := affinitykey.Facts{Hash: k.key.Hash, Remembered: k.remembered(), LacksNews: k.awaitsTable() || k.awaitsBackend()}
+	if k.bound != "" {
+		row := rowOf(k.table.Snapshot, k.bound)
+		f.HasLost = !k.skipsFull
+		if row != nil {
+			f.Lost = affinitykey.Backend{ID: k.bound, Region: string(row.Region), Capacity: row.Capacity()}
+			f.HasFailed = !isTakenOut(row)
+		}
+	}
+	f.Candidates, hasWorking = k.appendCandidates(make([]affinitykey.Candidate, 0, 16))
+	return affinitykey.Choose(f), hasWorking
+}
+
+// appendCandidates appends the backends that can take the key. Only a new key looks at their load.
+func (k *keySearch) appendCandidates(all []affinitykey.Candidate) (_ []affinitykey.Candidate, hasWorking bool) {
+	p := k.table.backendsFor(k.query)
+	if p == nil {
+		return nil, false
+	}
+	k.s.trustDownBefore = p.trustDownBefore.Load()
+	isNew, place := k.bound == "" && k.keys.Keeps(k.key.Service), k.table.placeOf(&k.query)
+	for _, g := range p.groups {
+		_, distance := k.table.regionScore(place, g.region, g.position)
+		usual := math.Inf(1)
+		if isNew {
+			usual = k.connectionsPerCapacity(g)
+		}
+		all = slices.Grow(all, len(g.targets))
+		for i := range g.targets {
+			t := &g.targets[i]
+			if !k.s.mayUse(t) {
+				continue
+			}
+			hasWorking = true
+			if (isNew || k.skipsFull) && t.isFullInMesh() {
+				continue
+			}
+			all = append(all, affinitykey.Candidate{
+				Backend:  affinitykey.Backend{ID: t.Backend.ID, Region: string(g.region), Capacity: t.capacity},
+				Distance: distance, IsCrowded: t.connections(&k.s) > loadFactor*usual*t.capacity+loadMargin,
+			})
+		}
+	}
+	return all, hasWorking
+}
+
+// connectionsPerCapacity returns the mean load of a region's working backends.
+func (k *keySearch) connectionsPerCapacity(g *regionGroup) float64 {
+	var connections, capacity float64
+	for i := range g.targets {
+		if t := &g.targets[i]; k.s.mayUse(t) {
+			connections, capacity = connections+t.connections(&k.s), capacity+t.capacity
+		}
+	}
+	return connections / cmp.Or(capacity, 1)
+}
+
+// isFullInMesh reports whether all POPs together have reached the hard limit, whatever the share of this one is.
+func (t *Target) isFullInMesh() bool { return t.Slot.Connections() >= t.limit(1) }
+
+// remembered returns the backend that the affinity cookie names for a key without a binding, or "" if that does not work.
+func (k *keySearch) remembered() string {
+	if k.bound != "" {
+		return ""
+	}
+	target := k.table.tokenTarget(k.asked.App, k.asked.KeyToken, k.s.now)
+	if target == nil || wasTried(target.Slot, k.s.tried) {
+		return ""
+	}
+	return target.Backend.ID
+}
+
+// awaitsTable reports whether the key may have a binding that this starting POP has yet to get.
+func (k *keySearch) awaitsTable() bool {
+	return k.bound == "" && k.source != nil && k.keys.Keeps(k.key.Service) && k.source.AwaitsSessions()
+}
+
+// awaitsBackend reports whether the client waits for its key's backend, whose row, address or first verdict is late
+// at this POP. A connection whose wait is over takes another backend.
+func (k *keySearch) awaitsBackend() bool {
+	if k.bound == "" || k.asked.IsTCP && k.asked.NoQueue {
+		return false
+	}
+	lacksVerdict := k.table.withheld[k.bound] == Unchecked && !k.router.Slots.Get(k.bound).health.IsDown()
+	since := max(k.boundAt, k.router.removals.knownSince())
+	return (lacksVerdict || k.isBackendLate()) && k.s.now.UnixMilli()-since < maxLateness.Milliseconds()
+}
+
+// AwaitsKeyBackend reports whether a client's key is bound to a backend that this POP has yet to get.
+func (r *Router) AwaitsKeyBackend(q Query, now time.Time) bool {
+	k := r.findKey(q, now)
+	return k != nil && k.awaitsBackend()
+}
+
+// isBackendLate reports whether this POP lacks the key's backend, and does not know that it has gone. Bindings
+// travel in memory, so they overtake rows and DNS.
+func (k *keySearch) isBackendLate() bool {
+	snap, removals := k.table.Snapshot, &k.router.removals
+	if _, exists := snap.Backend(k.bound); exists || removals.has(k.bound) {
+		return false
+	}
+	row := rowOf(snap, k.bound)
+	if row != nil && isTakenOut(row) {
+		return false
+	}
+	lacksAddress := row != nil && !row.Addr.IsValid()
+	return lacksAddress || k.boundAt >= removals.knownSince()
+}
+
+// rowOf returns the row of a backend, also if this POP lacks its address, or nil. For a replica that has gone, it returns another one.
+func rowOf(snap *mesh.Snapshot, id string) *mesh.Backend {
+	if b, ok := snap.Backend(id); ok {
+		return b
+	}
+	if row, _, isReplica := replicas.ParseID(id); isReplica {
+		id = row
+	}
+	if b, ok := replicas.Sample(snap, id); ok {
+		return b
+	}
+	b, _, _ := snap.LeftOut(id)
+	return b
+}
+
+// isTakenOut reports whether a backend is drained, disabled or removed.
+func isTakenOut(b *mesh.Backend) bool { return b.Draining || !b.Healthy || b.Deleted }
