@@ -2,6 +2,7 @@ package affinitykey
 
 import (
 	"sync"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
 )
@@ -66,4 +67,23 @@ func (t *Table) TakeNews() (entries []Entry) {
 		s.mu.Unlock()
 	}
 	return entries
+}
+
+// AnnounceSince makes news of all bindings that were made or moved since a time.
+func (t *Table) AnnounceSince(since, now time.Time) {
+	for entries := range t.All(now) {
+		for _, e := range entries {
+			if e.Time() >= since.UnixMilli() {
+				t.news.add(e.Key)
+			}
+		}
+	}
+}
+
+// Adopt merges encoded bindings that the other POPs lack, and makes news of them.
+func (t *Table) Adopt(body []byte, now time.Time) error {
+	return Decode(body, now, func(e Entry) {
+		t.Merge(e, now)
+		t.news.add(e.Key)
+	})
 }

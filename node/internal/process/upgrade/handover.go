@@ -23,7 +23,8 @@ const (
 // successor fails, the next one gets the same.
 type Handover struct {
 	State   State
-	Reports net.Conn // the successor reads this process's connection counts from the other end
+	Reports net.Conn  // the successor reads this process's connection counts from the other end
+	KeysAt  time.Time // the file of WriteKeys has the bindings up to this time
 
 	sockets   []handover.Socket
 	successor *handover.Heir // nil until it has started

@@ -1,0 +1,38 @@
+package bindings
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
+)
+
+// entriesPerDatagram keeps a message to the successor small enough, even with the longest names.
+const entriesPerDatagram = 20
+
+// ForwardKeys replaces Sharer.Run in a process that is upgraded. It sends each change of the table at once, for the
+// successor's Table.Adopt. stop sends the last ones, and may be called twice.
+func ForwardKeys(table *affinitykey.Table, send func(body []byte)) (stop func()) {
+	flush := func() {
+		for news := table.TakeNews(); len(news) > 0; news = table.TakeNews() {
+			for some := range slices.Chunk(news, entriesPerDatagram) {
+				send(affinitykey.Encode(some, time.Now()))
+			}
+		}
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	var sender sync.WaitGroup
+	sender.Go(func() {
+		for {
+			select {
+			case <-table.HasNews():
+				flush()
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+	return func() { cancel(); sender.Wait(); flush() }
+}
