@@ -1,0 +1,80 @@
+package bindings
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
+	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/rs/zerolog"
+)
+
+const (
+	followInterval = 2 * time.Second
+	probeTimeout   = 3 * time.Second
+)
+
+// Server has the connections of the clients.
+type Server interface {
+	// End ends the connections for which matches returns true, and returns them.
+	End(ctx context.Context, reason proxy.EndReason, matches func(*proxy.Connection) bool) ([]proxy.Connection, error)
+	// Reaches reports whether a connect to a backend succeeds.
+	Reaches(ctx context.Context, b *mesh.Backend) bool
+}
+
+// Follower ends the WebSockets and event streams whose key has moved, so that the members of a room meet again.
+type Follower struct {
+	Router *route.Router
+	Server Server
+	Log    zerolog.Logger
+}
+
+// Run ends such streams until ctx ends.
+func (f Follower) Run(ctx context.Context) {
+	budget := sleep.Background(2 * followInterval)
+	for sleep.For(ctx, ticks.Until(followInterval)) {
+		if now := time.Now(); f.Router.HasFollowingStreams() && budget.Allows(now) {
+			inDoubt := f.endLeftBehind(ctx, now)
+			budget.Spend(now, time.Now())
+			f.probe(ctx, inDoubt)
+		}
+	}
+}
+
+// endLeftBehind spares the streams whose clients may not reach their key's backend. It returns those backends, by id.
+func (f Follower) endLeftBehind(ctx context.Context, now time.Time) *sync.Map {
+	var inDoubt sync.Map
+	ended, _ := f.Server.End(ctx, proxy.BackendDrained, func(c *proxy.Connection) bool { // fails only if ctx ends
+		if isPlacedByKey := c.Reason == route.ReasonKey || c.Reason == route.ReasonHash; !isPlacedByKey || c.Key == 0 {
+			return false
+		}
+		to, isInDoubt := f.Router.KeyMovedTo(route.Query{App: c.App, Key: c.Key}, c.Backend, now)
+		if isInDoubt {
+			inDoubt.Store(to.ID, to)
+		}
+		return to != nil && !isInDoubt
+	})
+	if len(ended) > 0 {
+		f.Log.Info().Int("connections", len(ended)).Msg("connections ended: their affinity keys have moved to other backends")
+	}
+	return &inDoubt
+}
+
+// probe readmits the backends that this POP reaches again. Otherwise a room would stay split until a client tries one.
+func (f Follower) probe(ctx context.Context, backends *sync.Map) {
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	defer cancel()
+	var probes sync.WaitGroup
+	for _, value := range backends.Range {
+		probes.Go(func() {
+			if b := value.(*mesh.Backend); f.Server.Reaches(ctx, b) {
+				f.Router.Readmit(b.ID)
+			}
+		})
+	}
+	probes.Wait()
+}
