@@ -331,3 +331,13 @@ func TestKeyWithoutBindingTakesTheBackendOfItsCookie(t *testing.T) {
 		t.Error("a cookie for a backend that has gone makes a key assigned")
 	}
 }
+
+func BenchmarkPickKnownKey(b *testing.B) {
+	p, q := newKeyedPOP(time.Hour, nil, fourBackends...), roomQuery(0)
+	b.ReportAllocs()
+	for b.Loop() {
+		c := p.PickSession(q, sticky.Session{Waits: true}, p.now, 0)
+		p.Bind(q, c, p.now)
+		c.Slot.Release(0)
+	}
+}

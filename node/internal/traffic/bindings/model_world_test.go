@@ -52,6 +52,7 @@ type server struct {
 type chatRoom struct {
 	key     uint64
 	backend string // has its state
+	checked string // its backend at the last check
 }
 
 type member struct {
@@ -217,10 +218,12 @@ func (w *world) checkRooms() {
 				return
 			}
 		}
-		if r := m.room; r.backend != m.backend && !w.serverLocked(r.backend).isExcused {
+		r := m.room
+		hasStayed := m.backend == r.checked // its backend returned while a member connected to another one
+		if r.backend != m.backend && !hasStayed && !w.serverLocked(r.backend).isExcused {
 			w.t.Errorf("room %x has left %s, which works, for %s", r.key, r.backend, m.backend)
 		}
-		m.room.backend = m.backend
+		r.backend, r.checked = m.backend, m.backend
 	}
 }
 

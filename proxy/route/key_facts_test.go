@@ -1,0 +1,101 @@
+package route
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// learn gives room 0 the binding of another POP.
+func (p *keyedPOP) learn(backend string, at time.Time) {
+	b := affinitykey.Binding{Backend: backend, Rank: at.UnixMilli(), LastUse: p.now.UnixNano()}
+	p.keys.Merge(affinitykey.Entry{Key: affinitykey.Key{Service: "web", Hash: roomQuery(0).Key}, Binding: b}, p.now)
+}
+
+func TestKeyLeavesAMissingBackendOnlyIfThatHasGone(t *testing.T) {
+	hadIt := func(p *keyedPOP) {
+		p.setRows(nil, "web-1", "web-9")
+		p.setRows(nil, "web-1")
+		p.learn("web-9", p.now)
+	}
+	for name, c := range map[string]struct {
+		event        func(p *keyedPOP)
+		waits, moves bool
+	}{
+		"its row is late": {func(p *keyedPOP) { p.learn("web-9", p.now) }, true, false},
+		"its row may never come": {func(p *keyedPOP) {
+			p.learn("web-9", p.now)
+			p.now = p.now.Add(maxLateness)
+		}, false, false},
+		"the binding is older than the process": {func(p *keyedPOP) { p.learn("web-9", p.now.Add(-time.Second)) }, false, true},
+		"the POP has yet to resolve its name": {func(p *keyedPOP) {
+			snap := *p.Snapshot()
+			snap.Left = []mesh.Backend{{ID: "web", App: "web", Healthy: true}}
+			p.Update(&snap, p.now)
+			p.learn("web@10.0.0.9", p.now.Add(-time.Hour))
+		}, true, false},
+		"the POP has had it": {hadIt, false, true},
+		"the POP has forgotten it": {func(p *keyedPOP) {
+			hadIt(p)
+			p.now = p.now.Add(2 * keepRemovals)
+			p.setRows(nil, "web-1", "web-2")
+			if p.removals.has("web-9") {
+				t.Error("a removal is kept for ever")
+			}
+		}, false, true},
+	} {
+		p, q := newKeyedPOP(24*time.Hour, nil, "web-1"), roomQuery(0)
+		c.event(p)
+		before, explained, choice := p.KeyBinding(q, p.now).Backend, p.Explain(q, p.now, 0), p.hold(0, 0)
+		if choice.Backend != nil {
+			p.Bind(q, choice, p.now)
+		}
+		if moves := p.KeyBinding(q, p.now).Backend != before; choice.AwaitsBackend != c.waits || moves != c.moves || (explained.Chosen == "") != c.waits {
+			t.Errorf("%s: the client gets %+v, the key moves: %t, and explain says: %s", name, choice, moves, explained.Sentence())
+		}
+	}
+}
+
+func TestKeyThatLosesItsBackendStaysInThatRegion(t *testing.T) {
+	p := newKeyedPOP(time.Hour, nil, fourBackends...)
+	snap := *p.Snapshot()
+	snap.Backends = slices.Clone(snap.Backends)
+	snap.Backends[0].Region, snap.Backends[0].Draining, snap.Backends[1].Region = "us", true, "us"
+	p.Update(&snap, p.now)
+	for room := range 20 {
+		p.keys.Bind(affinitykey.Key{Service: "web", Hash: roomQuery(room).Key}, "", "web-1", p.now)
+	}
+	if got := slices.Compact(p.visit(20)); !slices.Equal(got, []string{"web-2"}) {
+		t.Errorf("a POP in eu sends the rooms of a backend in us to %v", got)
+	}
+}
+
+func TestStreamFollowsItsKey(t *testing.T) {
+	both := mesh.EndConnections{Down: true, Drained: true}
+	for name, c := range map[string]struct {
+		setting     mesh.EndConnections
+		from, bound string
+		follows     bool
+	}{
+		"to another backend":           {both, "web-1", "web-2", true},
+		"from an app without a share":  {both, "next-1", "web-2", true},
+		"to an app without a share":    {both, "web-1", "next-1", false},
+		"to its own backend":           {both, "web-1", "web-1", false},
+		"to a backend that is down":    {both, "web-1", "web-3", false},
+		"to one that this POP lacks":   {both, "web-1", "web-9", false},
+		"from the fallback":            {both, "sorry-1", "web-2", false},
+		"with only one value, down":    {mesh.EndConnections{Down: true}, "web-1", "web-2", false},
+		"with only one value, drained": {mesh.EndConnections{Drained: true}, "web-1", "web-2", false},
+	} {
+		p := newKeyedPOP(time.Hour, []string{"send_to=web=100,next=0", "fallback=sorry"}, "web-1", "web-2", "web-3", "next-1", "sorry-1")
+		p.Snapshot().Services[0].EndConnections = c.setting
+		p.Judge([]HealthStatus{{Backend: "web-3", Down: true}}, p.now)
+		p.learn(c.bound, p.now)
+		if to, isInDoubt := p.KeyMovedTo(roomQuery(0), c.from, p.now); (to != nil) != c.follows || isInDoubt {
+			t.Errorf("%s: the stream goes to %v; in doubt: %t", name, to, isInDoubt)
+		}
+	}
+}
