@@ -60,7 +60,6 @@ var steps = map[string]func(history){
 func (h history) run() {
 	time.Sleep(2 * time.Second)
 	h.openRooms(6)
-	h.checkRooms()
 	for range historyLength {
 		name := oneOf(h, slices.Sorted(maps.Keys(steps)))
 		h.t.Log(time.Now().Format(time.TimeOnly), name)

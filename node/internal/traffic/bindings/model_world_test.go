@@ -52,7 +52,6 @@ type server struct {
 type chatRoom struct {
 	key     uint64
 	backend string // has its state
-	checked string // its backend at the last check
 }
 
 type member struct {
@@ -198,10 +197,11 @@ func (w *world) arrive(m *member, p *process, c route.Choice) bool {
 		return false
 	}
 	m.process, m.backend, m.choice = p, b.id, c
+	mayMove := r.backend == "" || w.serverLocked(r.backend).isExcused
 	switch {
-	case r.backend == "" || w.serverLocked(r.backend).isExcused:
+	case mayMove && p.backendOf(r) == b.id:
 		r.backend = b.id
-	case r.backend != b.id && !b.isExcused:
+	case !mayMove && r.backend != b.id && !b.isExcused:
 		w.t.Errorf("%s sends a member of room %x to %s, although its backend %s works", p.name, r.key, b.id, r.backend)
 	}
 	return true
@@ -213,17 +213,16 @@ func (w *world) checkRooms() {
 	defer w.mu.Unlock()
 	for _, m := range w.members {
 		for _, p := range w.processes {
-			if bound := p.keys.Get(affinitykey.Key{Service: "web", Hash: m.room.key}, time.Now()); bound != m.backend {
+			if bound := p.backendOf(m.room); bound != m.backend {
 				w.t.Errorf("room %x is split: a member at %s has the backend %q, and %s has bound it to %q", m.room.key, m.pop, m.backend, p.name, bound)
 				return
 			}
 		}
 		r := m.room
-		hasStayed := m.backend == r.checked // its backend returned while a member connected to another one
-		if r.backend != m.backend && !hasStayed && !w.serverLocked(r.backend).isExcused {
+		if r.backend != m.backend && !w.serverLocked(r.backend).isExcused {
 			w.t.Errorf("room %x has left %s, which works, for %s", r.key, r.backend, m.backend)
 		}
-		r.backend, r.checked = m.backend, m.backend
+		r.backend = m.backend
 	}
 }
 
@@ -273,6 +272,10 @@ func (p *process) loadRows() {
 		snap.Backends[i].Draining = p.serverLocked(snap.Backends[i].ID).isDrained // only this goroutine writes it
 	}
 	p.router.Update(snap, time.Now())
+}
+
+func (p *process) backendOf(r *chatRoom) string {
+	return p.keys.Get(affinitykey.Key{Service: "web", Hash: r.key}, time.Now())
 }
 
 // AwaitsSessions implements route.KeySource, as package readiness does.
