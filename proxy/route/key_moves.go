@@ -20,7 +20,7 @@ func (r *Router) HasFollowingStreams() bool {
 // KeyMovedTo returns the backend to which a stream at the backend from must follow its key, or nil. isInDoubt says that
 // this POP's last connect to it failed. A stream at the fallback stays, because a backend that flaps would end it each time.
 func (r *Router) KeyMovedTo(q Query, from string, now time.Time) (to *mesh.Backend, isInDoubt bool) {
-	t := r.table.Load()
+	t := r.tableFor(q)
 	bound := r.keys.Get(t.keyOf(&q), now)
 	if bound == from {
 		return nil, false

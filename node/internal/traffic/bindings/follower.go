@@ -52,7 +52,7 @@ func (f Follower) endLeftBehind(ctx context.Context, now time.Time) *sync.Map {
 		if isPlacedByKey := c.Reason == route.ReasonKey || c.Reason == route.ReasonHash; !isPlacedByKey || c.Key == 0 {
 			return false
 		}
-		to, isInDoubt := f.Router.KeyMovedTo(route.Query{App: c.App, Key: c.Key}, c.Backend, now)
+		to, isInDoubt := f.Router.KeyMovedTo(route.Query{App: c.App, Client: c.Client.Addr(), Key: c.Key}, c.Backend, now)
 		if isInDoubt {
 			inDoubt.Store(to.ID, to)
 		}
