@@ -36,7 +36,7 @@ func TestOnlyAnOrderlyCloseGivesAGuestUp(t *testing.T) {
 		"reset": {func(_ *Tunnels, conn net.Conn) { _ = conn.(dialer.Conn).SetLinger(0); conn.Close() }, false},
 		"half-close, and the end of the link": {func(local *Tunnels, conn net.Conn) {
 			_ = conn.(dialer.Conn).CloseWrite()
-			local.allLinks()[0].end(errLinkEnded)
+			local.allLinks()[0].end(dialer.ErrLinkEnded)
 		}, false},
 	} {
 		local, remote := pair(t, nil)

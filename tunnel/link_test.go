@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
 )
 
@@ -133,7 +134,7 @@ func TestClientMovesFromDeadLink(t *testing.T) {
 		if !reaches(l.near, "far") {
 			t.Error("the first client after the fault failed")
 		}
-		if _, err := open.Read(make([]byte, 1)); !errors.Is(err, errLinkEnded) || time.Since(began) < deadTimeout {
+		if _, err := open.Read(make([]byte, 1)); !errors.Is(err, dialer.ErrLinkEnded) || time.Since(began) < deadTimeout {
 			t.Errorf("an open connection ended after %s with %v", time.Since(began), err)
 		}
 	})

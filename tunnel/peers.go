@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
 )
 
 const (
@@ -153,7 +155,7 @@ func (t *Tunnels) awaitLink(ctx context.Context, name string) (*link, error) {
 		case attempt == nil:
 			attempt = t.dialLocked(p)
 		case attempt.ended && !p.isLinkExpected():
-			return nil, cmp.Or(attempt.err, errLinkEnded)
+			return nil, cmp.Or(attempt.err, dialer.ErrLinkEnded)
 		case attempt.ended:
 			retry = time.After(watchInterval)
 		}

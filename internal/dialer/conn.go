@@ -1,6 +1,7 @@
 package dialer
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"syscall"
@@ -38,6 +39,9 @@ func CarrierOf(conn net.Conn) string {
 	}
 	return ""
 }
+
+// ErrLinkEnded is the cause of each error of a LinkConn whose link has ended. The backend may still work.
+var ErrLinkEnded = errors.New("the link to the other POP has ended")
 
 // LinkConn is a connection through another POP, with the state of its link.
 type LinkConn interface {
