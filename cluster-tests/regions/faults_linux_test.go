@@ -3,8 +3,11 @@
 package regions
 
 import (
+	"fmt"
 	"net/http"
+	"net/http/cookiejar"
 	"slices"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -15,7 +18,7 @@ import (
 
 // TestUnusableHomeMeansTheDirectWay: the only POP of eu takes guests before and after its upgrade from the last release.
 // When it is drained or killed, the sender connects to the backend itself.
-// The guest that the kill hits fails, although a second backend has room.
+// The guest that the kill hits fails, although a second backend has room. A read with a session returns to its backend.
 func TestUnusableHomeMeansTheDirectWay(t *testing.T) {
 	needs.Declare(t, needs.Root)
 	m := planMesh(t, 1)
@@ -37,13 +40,54 @@ func TestUnusableHomeMeansTheDirectWay(t *testing.T) {
 	a.run("pop enable %s", nameOf(home))
 	a.awaitGuests()
 
+	byKey := m.addApp(t, "--affinity-key query:cart --affinity-ttl 600").holdRead()
+	byCookie := m.addApp(t, "--affinity-cookie").holdRead()
 	guest, _ := a.occupyAsGuest()
 	signalNewest(t, home, syscall.SIGKILL)
+	byKey.expectSameBackend()
+	byCookie.expectSameBackend()
 	if r := <-guest.replies; r.status != http.StatusBadGateway || guest.runs.Load() != 1 {
 		t.Errorf("the guest of a killed home has run %d times, want once and the status 502: %s", guest.runs.Load(), r)
 	}
 	guest.release()
 	a.expectDirectWay("with a dead home")
+}
+
+// heldRead is a guest's read whose first attempt gets no response.
+type heldRead struct {
+	t       *testing.T
+	backend string
+	replies chan reply
+}
+
+// holdRead adds two backends, and returns when a browser's read has reached one of them.
+func (a *app) holdRead() heldRead {
+	for range 2 {
+		a.addWorker("--hard 2")
+	}
+	a.client.Jar, _ = cookiejar.New(nil) // it cannot fail without options
+	a.awaitGuests()
+	var first atomic.Pointer[arrival]
+	a.HandleFunc("/cart", func(w http.ResponseWriter, r *http.Request) {
+		if first.CompareAndSwap(nil, &arrival{backend: backendOf(r), from: a.mesh.popAt(r.RemoteAddr)}) {
+			<-r.Context().Done()
+		}
+		fmt.Fprint(w, backendOf(r))
+	})
+	replies := make(chan reply, 1)
+	go func() { replies <- a.askFar("GET /cart?cart=7") }()
+	harness.Eventually(a.t, harness.WaitTimeout, func() error { return errorUnless(first.Load() != nil, "the read has reached no backend") })
+	if first.Load().from == a.mesh.sender {
+		a.t.Fatal("the read is no guest")
+	}
+	return heldRead{a.t, first.Load().backend, replies}
+}
+
+func (h heldRead) expectSameBackend() {
+	h.t.Helper()
+	if r := <-h.replies; r.body != h.backend {
+		h.t.Errorf("the read has its session at %s, and its repeat got: %s", h.backend, r)
+	}
 }
 
 func (a *app) expectDirectWay(when string) {

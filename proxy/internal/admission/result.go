@@ -25,6 +25,15 @@ func (r *Result) HadPassword() bool { return r.password != nil }
 // Copies reports whether a login server gives the app a header with this name.
 func (r *Result) Copies(name string) bool { return r.copied[name] != nil }
 
+// CopiedHeader returns the first value of a header that the app gets only from a login server. It is "" if that has sent none.
+func (r *Result) CopiedHeader(name string) (value string, isCopied bool) {
+	values, isCopied := r.copied[name]
+	if len(values) == 0 {
+		return "", isCopied
+	}
+	return values[0], true
+}
+
 // SetCopiedHeaders gives the app the headers of the login servers, in place of any that the client or a route has set.
 func (r *Result) SetCopiedHeaders(h http.Header) {
 	for name, values := range r.copied {

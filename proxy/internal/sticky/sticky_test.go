@@ -26,8 +26,23 @@ func TestSplitLeavesOtherCookiesAsTheyAre(t *testing.T) {
 		{[]string{"a=1", "b=2; edgeproxy-ffffffff=y;" + name + "=x; c=3"}, []string{"a=1", "b=2; c=3"}, "x"},
 		{lookAlikes, lookAlikes, ""},
 	} {
-		if own, rest := sticky.Split(c.lines); own.Token(name) != c.token || !slices.Equal(rest, c.rest) {
+		if own, rest := sticky.Split(slices.Clone(c.lines)); own.Token(name) != c.token || !slices.Equal(rest, c.rest) {
 			t.Errorf("%q became %q and %q", c.lines, own, rest)
 		}
+	}
+}
+
+func TestCookieOfASessionIsReadWithoutAllocation(t *testing.T) {
+	name, lines := sticky.Name("shop"), make([]string, 1)
+	line := "SID=1; " + name + "=" + sticky.Token("shop", "shop-eu")
+	allocations := testing.AllocsPerRun(10, func() {
+		lines[0] = line
+		own, _ := sticky.Split(lines)
+		if token := own.Token(name); !sticky.LeadsTo(token, "shop", "shop-eu") || sticky.LeadsTo(token, "shop", "shop-us") {
+			t.Errorf("the token %q does not lead to its backend alone", token)
+		}
+	})
+	if allocations > 0 {
+		t.Errorf("%v allocations", allocations)
 	}
 }
