@@ -16,7 +16,7 @@ func TestCookieIsTheSameInAllVersions(t *testing.T) {
 
 func TestSplitLeavesOtherCookiesAsTheyAre(t *testing.T) {
 	const name = "edgeproxy-0123abcd"
-	lookAlikes := []string{"edgeproxy-settings=1; my-" + name + "=2; note=" + name + "=3"}
+	lookAlikes := []string{"", "edgeproxy-settings=1; my-" + name + "=2; note=" + name + "=3"}
 	for _, c := range []struct {
 		lines, rest []string
 		token       string
