@@ -40,8 +40,8 @@ func TestUnusableHomeMeansTheDirectWay(t *testing.T) {
 	a.run("pop enable %s", nameOf(home))
 	a.awaitGuests()
 
-	byKey := m.addApp(t, "--affinity-key query:cart --affinity-ttl 600").holdRead()
-	byCookie := m.addApp(t, "--affinity-cookie").holdRead()
+	byKey := m.addApp(t, "--affinity-key query:cart --affinity-ttl 600").holdSession()
+	byCookie := m.addApp(t, "--affinity-cookie").holdSession()
 	guest, _ := a.occupyAsGuest()
 	signalNewest(t, home, syscall.SIGKILL)
 	byKey.expectSameBackend()
@@ -53,15 +53,15 @@ func TestUnusableHomeMeansTheDirectWay(t *testing.T) {
 	a.expectDirectWay("with a dead home")
 }
 
-// heldRead is a guest's read whose first attempt gets no response.
-type heldRead struct {
+// heldSession is a guest's read whose first attempt gets no response.
+type heldSession struct {
 	t       *testing.T
 	backend string
 	replies chan reply
 }
 
-// holdRead adds two backends, and returns when a browser's read has reached one of them.
-func (a *app) holdRead() heldRead {
+// holdSession adds two backends, and returns when a browser's read has reached one of them.
+func (a *app) holdSession() heldSession {
 	for range 2 {
 		a.addWorker("--hard 2")
 	}
@@ -80,10 +80,10 @@ func (a *app) holdRead() heldRead {
 	if first.Load().from == a.mesh.sender {
 		a.t.Fatal("the read is no guest")
 	}
-	return heldRead{a.t, first.Load().backend, replies}
+	return heldSession{a.t, first.Load().backend, replies}
 }
 
-func (h heldRead) expectSameBackend() {
+func (h heldSession) expectSameBackend() {
 	h.t.Helper()
 	if r := <-h.replies; r.body != h.backend {
 		h.t.Errorf("the read has its session at %s, and its repeat got: %s", h.backend, r)
