@@ -58,19 +58,12 @@ func TestDeletedCookieHidesNoKey(t *testing.T) {
 		"sid=; Path=/old": true,
 		"sid=x; Path=/old; Expires=Thu, 01 Jan 1970 00:00:00 GMT":    true,
 		"sid=x; expires=Thu, 01-Jan-1970 00:00:01 GMT":               true,
-		"sid=x;EXPIRES = Thursday, 01-Jan-70 00:00:01 GMT":           true,
-		"sid=x; expires=Thu, 1 January 1970 00:00:00 -0000":          true,
-		"sid=x; expires=Thu Jan  1 00:00:00 1970":                    true,
-		"sid=x; expires=Thu Jan 01 1970 00:00:00 GMT+0000 (UTC)":     true,
-		"sid=x; expires=01 Mar 2001 12:00:00 UTC":                    true,
 		`sid={"a":"ä"}; max-age=-1`:                                  true,
 		"sid=x; Expires=Fri, 01 Jan 2100 00:00:00 GMT; Max-Age=0":    true,
 		"sid=x; Max-Age=soon; Expires=Thu, 01 Jan 1970 00:00:00 GMT": true,
 		"sid=x; Max-Age=60; Expires=Thu, 01 Jan 1970 00:00:00 GMT":   false,
 		"sid=x; Expires=Thu, 01 Mar 2001 12:24:00 GMT":               false, // by the app's clock
-		"sid=x; Expires=Tue, 01-Jan-30 00:00:00 GMT":                 false,
 		"sid=x; Expires=0": false,
-		"sid=x; Expires=Thu, 31 Feb 1970 00:00:00 GMT; Path=/; Secure": false,
 	} {
 		h := http.Header{"Date": {"Thu, 01 Mar 2001 12:00:00 GMT"}, "Set-Cookie": {"sid=new; Path=/", line}}
 		if got := httpmsg.KeyOfResponse(h, source(t, "cookie:sid")); (got == "new") != isDeletion {

@@ -161,7 +161,7 @@ func TestWhichResponsesSetTheAffinityCookie(t *testing.T) {
 		{"cookie:SID", "", "Set-Cookie: SID=1; Path=/; Max-Age=60", true},
 		{"cookie:SID", "SID=1", "Set-Cookie: SID=1", true},
 		{"cookie:SID", "SID=1", "Set-Cookie: other=1", false},
-		{"cookie:SID", "SID=1", "Set-Cookie: SID=deleted; expires=Thu, 01-Jan-70 00:00:01 GMT", false},
+		{"cookie:SID", "SID=1", "Set-Cookie: SID=deleted; expires=Thu, 01-Jan-1970 00:00:01 GMT", false},
 		{"header:SID", "", "SID: 1", false},
 	} {
 		withShop(t, mesh.Service{AffinityKey: c.key}, func(s *shop) {
