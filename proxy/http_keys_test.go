@@ -6,8 +6,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/sticky"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
 func TestHeaderOfALoginIsTheKey(t *testing.T) {
@@ -36,6 +40,43 @@ func TestHeaderOfALoginIsTheKey(t *testing.T) {
 				if isSpread := c.chooses == "" || c.chooses == changing; isSpread != (len(reached) == 2) {
 					t.Errorf("requests that differ in %s reach %v", changing, reached)
 				}
+			}
+		})
+	}
+}
+
+func TestRemovedUserHeaderIsNoKey(t *testing.T) {
+	const bySSO, byPassword = "/app forward_auth=sso/ copy_headers=X-User", `/app user=ann:HASH request_header="X-User: {user}"`
+	asVisitor := []string{"192.0.2.1"}
+	for name, c := range map[string]struct {
+		site, route  string
+		forwardedFor []string
+		isKey        bool
+	}{
+		"login on another path":    {"web", bySSO, nil, false},
+		"login at another site":    {"front", bySSO + " to=web", nil, false},
+		"password on another path": {"web", byPassword, nil, false},
+		"password at another site": {"front", byPassword + " to=web", asVisitor, false},
+		"front end names its user": {"front", byPassword + " to=web", nil, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			services := []mesh.Service{site("front"), plainSite}
+			i := slices.IndexFunc(services, func(s mesh.Service) bool { return s.App == c.site })
+			services[i] = withRoutes(t, services[i], c.route)
+			services[1].AffinityKey = "header:X-User"
+			r, _ := startWithRules(t, namedBackends(t, "web-1", "web-2"), services...)
+			snap := *r.router.Snapshot()
+			snap.Sites = map[string][]string{"web": {c.site}}
+			r.router.Update(&snap, time.Now())
+			req, _ := http.NewRequest("GET", "http://"+r.addr.String()+"/public", nil) // the URL is valid
+			req.Header, req.Close = http.Header{"X-User": {"ann"}, "X-Forwarded-For": c.forwardedFor}, true
+			res, err := new(http.Transport).RoundTrip(req)
+			if err != nil || res.StatusCode != 200 {
+				t.Fatal(res, err)
+			}
+			res.Body.Close()
+			if bound := r.router.KeyBinding(route.Query{App: "web", Key: affinitykey.Hash("ann")}, time.Now()).Backend; (bound != "") != c.isKey {
+				t.Errorf("the key of ann is bound to %q", bound)
 			}
 		})
 	}
@@ -70,7 +111,8 @@ func TestCacheSpreadsNoCookieOfAKey(t *testing.T) {
 		}
 	}
 	oldCookie := sticky.Name("web") + "=" + sticky.Token("web", "gone")
-	for _, c := range []struct{ cookie, status string }{{oldCookie, "stored"}, {"SID=ann; " + oldCookie, "hit"}} {
+	withKey := "SID=ann; " + oldCookie // its miss comes first, because only a backend's response renews the cookie
+	for _, c := range []struct{ cookie, status string }{{withKey, "miss"}, {oldCookie, "stored"}, {withKey, "hit"}} {
 		if h := b.get(t, "/", "Cookie", c.cookie).header; h["Set-Cookie"] != nil || !strings.Contains(h.Get("Cache-Status"), c.status) {
 			t.Errorf("with the cookie %s, the page has %v", c.cookie, h)
 		}
