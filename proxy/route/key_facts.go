@@ -92,8 +92,9 @@ func (k *keySearch) connectionsPerCapacity(g *regionGroup) float64 {
 func (t *Target) isFullInMesh() bool { return t.Slot.Connections() >= t.limit(1) }
 
 // remembered returns the backend that the affinity cookie names for a key without a binding, or "" if that does not work.
+// If the service keeps no bindings, only the hash decides.
 func (k *keySearch) remembered() string {
-	if k.bound != "" {
+	if k.bound != "" || !k.keys.Keeps(k.key.Service) {
 		return ""
 	}
 	target := k.table.tokenTarget(k.asked.App, k.asked.KeyToken, k.s.now)

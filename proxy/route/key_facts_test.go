@@ -7,6 +7,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/sticky"
 )
 
 // learn gives room 0 the binding of another POP.
@@ -96,6 +97,20 @@ func TestStreamFollowsItsKey(t *testing.T) {
 		p.learn(c.bound, p.now)
 		if to, isInDoubt := p.KeyMovedTo(roomQuery(0), c.from, p.now); (to != nil) != c.follows || isInDoubt {
 			t.Errorf("%s: the stream goes to %v; in doubt: %t", name, to, isInDoubt)
+		}
+	}
+}
+
+func TestAffinityCookieBeatsTheHashOnlyIfKeysAreKept(t *testing.T) {
+	for ttl, want := range map[time.Duration]int{0: 1, time.Hour: len(fourBackends)} {
+		reached := map[string]bool{}
+		for _, named := range fourBackends {
+			p, q := newKeyedPOP(ttl, []string{"affinity_key=cookie:room"}, fourBackends...), roomQuery(0)
+			q.KeyToken = sticky.Token("web", named)
+			reached[p.PickSession(q, sticky.Session{Waits: true}, p.now, 1).Backend.ID] = true
+		}
+		if len(reached) != want {
+			t.Errorf("with a TTL of %s, one key with different cookies reaches %v", ttl, reached)
 		}
 	}
 }
