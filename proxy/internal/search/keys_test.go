@@ -46,3 +46,24 @@ func TestClientsThatWaitForNewsOfTheirKey(t *testing.T) {
 		}
 	}
 }
+
+func TestConnectionsThatWaitForNewsAreLimited(t *testing.T) {
+	const unknown, late, limit = 1, 2, 1000
+	affinity, g := route.NewAffinity(time.Hour, 0), goal(search.Connection)
+	router := route.NewRouter(affinity)
+	router.SetKeySource(startingPOP{})
+	router.Update(newRouter(false, "a").Snapshot(), start)
+	affinity.Keys().Bind(affinitykey.Key{Service: "web", Hash: late}, "", "b", start)
+	for _, g.Query.Key = range []uint64{unknown, late} {
+		finder, all := search.NewFinder(router), make([]search.Search, limit+1)
+		for i := range all {
+			if step := all[i].Next(finder, g, start, 1); step.IsWait() != (i < limit) {
+				t.Fatalf("connection %d with the key %d gets the step %v", i, g.Query.Key, step.Action)
+			}
+		}
+		all[0].End(finder)
+		if step := all[limit].Next(finder, g, start, 1); !step.IsWait() {
+			t.Errorf("after a connection with the key %d has left, the next gets the step %v", g.Query.Key, step.Action)
+		}
+	}
+}
