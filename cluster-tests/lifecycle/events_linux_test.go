@@ -81,8 +81,8 @@ func removeWhileCutOff(d *deployment) {
 	for _, p := range d.pops {
 		harness.WaitForResult(d.t, rows, "0", p.POP)
 		harness.WaitForResult(d.t, "SELECT id FROM default_apps WHERE id GLOB '*/ledger'", "closed/ledger", p.POP)
-		harness.WaitForAdvice(d.t, p.POP, true, "service ledger was removed")
-		harness.WaitForAdvice(d.t, p.POP, true, "backend ledger was removed")
+		harness.WaitForWarning(d.t, p.POP, true, "service ledger was removed")
+		harness.WaitForWarning(d.t, p.POP, true, "backend ledger was removed")
 	}
 	d.end()
 }

@@ -286,7 +286,7 @@ func TestReleasedRemovalIsRemembered(t *testing.T) {
 	fresh.Seed(t, harness.BackendRow("removed", "eu", nowhere), harness.BackendRow("added", "eu", nowhere))
 	fresh.Start(t)
 	harness.WaitForResult(t, "SELECT id FROM backends WHERE id IN ('added', 'removed')", "added", m.POPs...)
-	harness.WaitForAdvice(t, fresh, true, "backend removed was removed")
+	harness.WaitForWarning(t, fresh, true, "backend removed was removed")
 }
 
 // missingLines returns the lines of a that b lacks.

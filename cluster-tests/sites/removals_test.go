@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
@@ -45,7 +46,7 @@ func TestRemovalsBesideTheLastRelease(t *testing.T) {
 	writeAndRecord(t, old, "UPDATE backends SET weight = 3; UPDATE services SET soft_limit = 3")
 	s.cutOffFar(false)
 	harness.WaitForResult(t, rows, "", s.POPs...)
-	harness.WaitForAdvice(t, today, true, "service db was removed at "+today.Node, old.Node+" is lost")
+	harness.WaitForWarning(t, today, true, "service db was removed at "+today.Node, old.Node+" is lost")
 
 	writeAndRecord(t, old, insert("by-sql"))
 	if a := old.MustRequest(t, "POST", "/api/v1/backends", `{"id":"by-api","app":"db","region":"eu","addr":"127.0.0.1:9"}`); a.Code != 201 {
@@ -69,15 +70,20 @@ func TestStatusNamesConcurrentChanges(t *testing.T) {
 	s.far.MustRun(t, "client", "forget", "all", "--app", "web")
 	s.cutOffFar(false)
 	for _, p := range s.POPs {
-		harness.WaitForAdvice(t, p, true, "service wiki was removed at "+s.near.Node)
-		harness.WaitForAdvice(t, p, true, "the access to web was changed at two POPs")
+		harness.WaitForWarning(t, p, true, "service wiki was removed at "+s.near.Node)
+		harness.WaitForWarning(t, p, true, "the access to web was changed at two POPs")
+		for _, w := range p.Status(t).Warnings {
+			if (w.Help == "update-lost" || w.Help == "access-changed-twice") && w.Severity != api.Advice {
+				t.Errorf("%+v would alert somebody", w)
+			}
+		}
 	}
 	s.far.ExpectLog(t, "warning begins", "update-lost")
 	s.far.ExpectLog(t, "warning begins", "access-changed-twice")
 
 	harness.MustRunAt(t, s.near, "route set web / --allow 192.0.2.1 --wait 30s")
-	harness.WaitForAdvice(t, s.near, false, "the access to web")
-	harness.WaitForAdvice(t, s.near, true, "service wiki was removed")
+	harness.WaitForWarning(t, s.near, false, "the access to web")
+	harness.WaitForWarning(t, s.near, true, "service wiki was removed")
 }
 
 // TestOneGuardReplacesAnother: one transaction swaps a client rule for a route's allow, or back, while strangers come.

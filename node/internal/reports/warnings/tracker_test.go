@@ -330,7 +330,7 @@ func TestBackendOfAJoiningPOPIsNotLost(t *testing.T) {
 	}
 }
 
-func TestAllAdviceIsApartFromTheWarnings(t *testing.T) {
+func TestAdviceIsApartFromTheWarnings(t *testing.T) {
 	us, _ := twoPOPs()
 	causes["maintenance"](us)
 	us.list()
