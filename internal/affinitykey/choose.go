@@ -10,13 +10,15 @@ import (
 type Facts struct {
 	Hash uint64
 
-	// HasLost is set if the key is bound to a backend that cannot serve it. Lost is the row of that one, or zero if it has gone.
+	// HasLost is set if the key is bound to a backend that cannot serve it.
 	HasLost bool
-	Lost    Backend
-	// HasFailed is set if no operator has taken Lost out.
+	// Lost is the row of that backend, or zero if it has gone. HasFailed is set if no operator has taken it out.
+	// Both are exceptions while a change of the row has reached only some POPs. The later move wins.
+	Lost      Backend
 	HasFailed bool
 
-	// Remembered is the working backend that the client's cookie names for a key without a binding, or "".
+	// Remembered is the working backend that the client's cookie names for a key without a binding, or "". It is an
+	// exception, because the clients of a key can have different cookies. The earlier binding wins.
 	Remembered string
 
 	// Candidates are the backends that work. Exception: a POP also leaves out those that only it cannot reach. If it

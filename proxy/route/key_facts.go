@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
@@ -34,7 +35,7 @@ func (k *keySearch) choose() (d affinitykey.Decision, hasWorking bool) {
 	f := affinitykey.Facts{Hash: k.key.Hash, Remembered: k.remembered(), LacksNews: k.awaitsTable() || k.awaitsBackend()}
 	if k.bound != "" {
 		row := rowOf(k.table.Snapshot, k.bound)
-		f.HasLost = !k.skipsFull
+		f.HasLost = !k.skipsFull && k.asked.Key != 0 // an address seldom comes to two POPs at once, so it stays near
 		if row != nil {
 			f.Lost = affinitykey.Backend{ID: k.bound, Region: string(row.Region), Capacity: row.Capacity()}
 			f.HasFailed = !isTakenOut(row)
@@ -109,9 +110,9 @@ func (k *keySearch) awaitsTable() bool {
 }
 
 // awaitsBackend reports whether the client waits for its key's backend, whose row, address or first verdict is late
-// at this POP. A connection whose wait is over takes another backend.
+// at this POP. A client whose wait is over takes another backend.
 func (k *keySearch) awaitsBackend() bool {
-	if k.bound == "" || k.asked.IsTCP && k.asked.NoQueue {
+	if k.bound == "" || k.isOverdue || k.asked.IsTCP && k.asked.NoQueue {
 		return false
 	}
 	lacksVerdict := k.table.withheld[k.bound] == Unchecked && !k.router.Slots.Get(k.bound).health.IsDown()
@@ -129,15 +130,20 @@ func (r *Router) AwaitsKeyBackend(q Query, now time.Time) bool {
 // travel in memory, so they overtake rows and DNS.
 func (k *keySearch) isBackendLate() bool {
 	snap, removals := k.table.Snapshot, &k.router.removals
-	if _, exists := snap.Backend(k.bound); exists || removals.has(k.bound) {
+	if _, exists := snap.Backend(k.bound); exists || removals.has(k.bound, k.boundAt) {
 		return false
 	}
 	row := rowOf(snap, k.bound)
 	if row != nil && isTakenOut(row) {
 		return false
 	}
-	lacksAddress := row != nil && !row.Addr.IsValid()
-	return lacksAddress || k.boundAt >= removals.knownSince()
+	return row != nil && awaitsAddress(snap, row) || k.boundAt >= removals.knownSince()
+}
+
+// awaitsAddress reports whether this POP has yet to get an answer for the name of a row, from DNS or from other POPs.
+func awaitsAddress(snap *mesh.Snapshot, row *mesh.Backend) bool {
+	_, why, isLeftOut := snap.LeftOut(row.ID)
+	return !row.Addr.IsValid() && (!isLeftOut || strings.HasSuffix(why, mesh.BeingResolved))
 }
 
 // rowOf returns the row of a backend, also if this POP lacks its address, or nil. For a replica that has gone, it returns another one.

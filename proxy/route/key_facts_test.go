@@ -1,12 +1,14 @@
 package route
 
 import (
+	"net/netip"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/sticky"
 )
 
 // learn gives room 0 the binding of another POP.
@@ -21,6 +23,15 @@ func TestKeyLeavesAMissingBackendOnlyIfThatHasGone(t *testing.T) {
 		p.setRows(nil, "web-1")
 		p.learn("web-9", p.now)
 	}
+	leftOut := func(why string) func(p *keyedPOP) {
+		return func(p *keyedPOP) {
+			snap := *p.Snapshot()
+			snap.Left = []mesh.Backend{{ID: "web", App: "web", Healthy: true}}
+			snap.Problems = []mesh.Problem{{Table: "backends", ID: "web", Message: why}}
+			p.Update(&snap, p.now)
+			p.learn("web@10.0.0.9", p.now.Add(-time.Hour))
+		}
+	}
 	for name, c := range map[string]struct {
 		event        func(p *keyedPOP)
 		waits, moves bool
@@ -31,18 +42,19 @@ func TestKeyLeavesAMissingBackendOnlyIfThatHasGone(t *testing.T) {
 			p.now = p.now.Add(maxLateness)
 		}, false, false},
 		"the binding is older than the process": {func(p *keyedPOP) { p.learn("web-9", p.now.Add(-time.Second)) }, false, true},
-		"the POP has yet to resolve its name": {func(p *keyedPOP) {
-			snap := *p.Snapshot()
-			snap.Left = []mesh.Backend{{ID: "web", App: "web", Healthy: true}}
-			p.Update(&snap, p.now)
-			p.learn("web@10.0.0.9", p.now.Add(-time.Hour))
+		"the POP has yet to resolve its name":   {leftOut("web.example" + mesh.BeingResolved), true, false},
+		"its name does not exist":               {leftOut("cannot resolve web.example"), false, true},
+		"the POP has had it":                    {hadIt, false, true},
+		"its id is in use again": {func(p *keyedPOP) {
+			hadIt(p)
+			p.now = p.now.Add(removalMargin)
+			p.learn("web-9", p.now)
 		}, true, false},
-		"the POP has had it": {hadIt, false, true},
 		"the POP has forgotten it": {func(p *keyedPOP) {
 			hadIt(p)
 			p.now = p.now.Add(2 * keepRemovals)
 			p.setRows(nil, "web-1", "web-2")
-			if p.removals.has("web-9") {
+			if p.removals.has("web-9", 0) {
 				t.Error("a removal is kept for ever")
 			}
 		}, false, true},
@@ -59,6 +71,19 @@ func TestKeyLeavesAMissingBackendOnlyIfThatHasGone(t *testing.T) {
 	}
 }
 
+func TestRequestWhoseWaitIsOverLeavesItsKeyAtALateBackend(t *testing.T) {
+	p, q := newKeyedPOP(time.Hour, nil, "web-1"), roomQuery(0)
+	p.learn("web-9", p.now)
+	c := p.PickSession(q, sticky.Session{}, p.now, 0)
+	if c.Backend == nil {
+		t.Fatalf("the request gets %+v", c)
+	}
+	p.Bind(q, c, p.now)
+	if bound := p.KeyBinding(q, p.now).Backend; bound != "web-9" {
+		t.Errorf("the key has moved to %s", bound)
+	}
+}
+
 func TestKeyThatLosesItsBackendStaysInThatRegion(t *testing.T) {
 	p := newKeyedPOP(time.Hour, nil, fourBackends...)
 	snap := *p.Snapshot()
@@ -70,6 +95,27 @@ func TestKeyThatLosesItsBackendStaysInThatRegion(t *testing.T) {
 	}
 	if got := slices.Compact(p.visit(20)); !slices.Equal(got, []string{"web-2"}) {
 		t.Errorf("a POP in eu sends the rooms of a backend in us to %v", got)
+	}
+}
+
+func TestAddressThatLosesItsBackendStaysNear(t *testing.T) {
+	p := newKeyedPOP(time.Hour, nil, fourBackends...)
+	snap := *p.Snapshot()
+	snap.Backends, snap.Services = slices.Clone(snap.Backends), slices.Clone(snap.Services)
+	snap.Backends[0].Region, snap.Backends[1].Region = "us", "us"
+	snap.Services[0].AffinityKey, snap.Services[0].EndConnections = "address", mesh.EndConnections{Down: true, Drained: true}
+	p.Update(&snap, p.now)
+	for i := range byte(20) {
+		q := Query{App: "web", Client: netip.AddrFrom4([4]byte{192, 0, 2, i})}
+		p.keys.Bind(p.table.Load().keyOf(&q), "", "web-9", p.now.Add(-time.Second))
+		c := p.Pick(q, nil, p.now, 0)
+		if c.Backend.Region != "eu" {
+			t.Errorf("a POP in eu sends %s to %s", q.Client, c.Backend.Region)
+		}
+		c.Slot.Release(0)
+	}
+	if p.HasFollowingStreams() {
+		t.Error("streams follow the key address")
 	}
 }
 

@@ -4,13 +4,17 @@ import (
 	"slices"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route/internal/findings"
 )
 
-// If a service ends connections to backends that are down and to those that are drained, its streams also follow their key.
+// If a service ends connections to backends that are down and to those that are drained, its streams also follow their key,
+// unless that is the address.
 
-func followsKeys(s *mesh.Service) bool { return s.EndConnections.Down && s.EndConnections.Drained }
+func followsKeys(s *mesh.Service) bool {
+	return s.EndConnections.Down && s.EndConnections.Drained && s.AffinityKey != string(affinitykey.Address)
+}
 
 // HasFollowingStreams reports whether any service has streams that follow their key.
 func (r *Router) HasFollowingStreams() bool {

@@ -9,6 +9,9 @@ import (
 // keepRemovals is the least time for which a POP remembers a backend that has gone.
 const keepRemovals = time.Hour
 
+// removalMargin is for how long after a removal the other POPs may still bind keys to that backend.
+const removalMargin = 10 * time.Second
+
 // removals tells a backend that has gone from one that has yet to arrive. It is safe for concurrent use.
 type removals struct {
 	mu    sync.Mutex
@@ -39,12 +42,13 @@ func (r *removals) update(old, t *Table, now time.Time) {
 	}
 }
 
-// has reports whether this process has had a backend, and lost it.
-func (r *removals) has(id string) bool {
+// has reports whether this process has had the backend of a binding from boundAt (unix ms), and lost it. A later
+// binding means that the id is in use again.
+func (r *removals) has(id string, boundAt int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	_, has := r.at[id]
-	return has
+	at, has := r.at[id]
+	return has && boundAt < at.Add(removalMargin).UnixMilli()
 }
 
 // knownSince returns a time in unix ms. The backend of an older binding may have gone although has returns false.

@@ -24,7 +24,7 @@ func TestClientsThatWaitForNewsOfTheirKey(t *testing.T) {
 		"a known key":                     {known, search.Request, search.Connect, search.Connect},
 		"a request with an unknown key":   {unknown, search.Request, search.WaitForBackend, search.WaitForBackend},
 		"a connection with one":           {unknown, search.Connection, search.WaitForBackend, search.WaitForBackend},
-		"a request for a late backend":    {late, search.Request, search.WaitForBackend, search.GiveUp},
+		"a request for a late backend":    {late, search.Request, search.WaitForBackend, search.Connect},
 		"a connection for a late backend": {late, search.Connection, search.WaitForBackend, search.Connect},
 	} {
 		affinity, g := route.NewAffinity(time.Hour, 0), goal(c.kind)
@@ -33,7 +33,7 @@ func TestClientsThatWaitForNewsOfTheirKey(t *testing.T) {
 		router.Update(newRouter(false, "a").Snapshot(), start)
 		affinity.Keys().Bind(affinitykey.Key{Service: "web", Hash: known}, "", "a", start)
 		affinity.Keys().Bind(affinitykey.Key{Service: "web", Hash: late}, "", "b", start)
-		g.Query.Key = c.key
+		g.Query.Key, g.Session.Waits = c.key, true
 		var s search.Search
 		for i, now := range []time.Time{start, g.Deadline} {
 			step := s.Next(search.NewFinder(router), g, now, 1)

@@ -13,17 +13,14 @@ import (
 	"github.com/rs/zerolog"
 )
 
-const (
-	followInterval = 2 * time.Second
-	probeTimeout   = 3 * time.Second
-)
+const followInterval = 2 * time.Second
 
 // Server has the connections of the clients.
 type Server interface {
 	// End ends the connections for which matches returns true, and returns them.
 	End(ctx context.Context, reason proxy.EndReason, matches func(*proxy.Connection) bool) ([]proxy.Connection, error)
-	// Reaches reports whether a connect to a backend succeeds.
-	Reaches(ctx context.Context, b *mesh.Backend) bool
+	// TryConnect connects to a backend as its clients do, within their timeout.
+	TryConnect(ctx context.Context, b *mesh.Backend) (time.Duration, error)
 }
 
 // Follower ends the WebSockets and event streams whose key has moved, so that the members of a room meet again.
@@ -35,12 +32,17 @@ type Follower struct {
 
 // Run ends such streams until ctx ends.
 func (f Follower) Run(ctx context.Context) {
+	var running sync.Map
+	var probes sync.WaitGroup // a connect timeout can be long, so no pass waits for them
+	defer probes.Wait()
 	budget := sleep.Background(2 * followInterval)
 	for sleep.For(ctx, ticks.Until(followInterval)) {
 		if now := time.Now(); f.Router.HasFollowingStreams() && budget.Allows(now) {
 			inDoubt := f.endLeftBehind(ctx, now)
 			budget.Spend(now, time.Now())
-			f.probe(ctx, inDoubt)
+			for _, b := range inDoubt.Range {
+				probes.Go(func() { f.probe(ctx, b.(*mesh.Backend), &running) })
+			}
 		}
 	}
 }
@@ -64,17 +66,14 @@ func (f Follower) endLeftBehind(ctx context.Context, now time.Time) *sync.Map {
 	return &inDoubt
 }
 
-// probe readmits the backends that this POP reaches again. Otherwise a room would stay split until a client tries one.
-func (f Follower) probe(ctx context.Context, backends *sync.Map) {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	var probes sync.WaitGroup
-	for _, value := range backends.Range {
-		probes.Go(func() {
-			if b := value.(*mesh.Backend); f.Server.Reaches(ctx, b) {
-				f.Router.Readmit(b.ID)
-			}
-		})
+// probe readmits a backend that this POP reaches again. Otherwise a room would stay split until a client tries it.
+// running has the ids of the backends that are being probed.
+func (f Follower) probe(ctx context.Context, b *mesh.Backend, running *sync.Map) {
+	if _, isRunning := running.LoadOrStore(b.ID, nil); isRunning {
+		return
 	}
-	probes.Wait()
+	defer running.Delete(b.ID)
+	if _, err := f.Server.TryConnect(ctx, b); err == nil {
+		f.Router.Readmit(b.ID)
+	}
 }

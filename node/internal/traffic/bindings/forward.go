@@ -14,11 +14,13 @@ const entriesPerDatagram = 20
 
 // ForwardKeys replaces Sharer.Run in a process that is upgraded. It sends each change of the table at once, for the
 // successor's Table.Adopt. stop sends the last ones, and may be called twice.
-func ForwardKeys(table *affinitykey.Table, send func(body []byte)) (stop func()) {
+func ForwardKeys(table *affinitykey.Table, send func(body []byte) error) (stop func()) {
 	flush := func() {
 		for news := table.TakeNews(); len(news) > 0; news = table.TakeNews() {
 			for some := range slices.Chunk(news, entriesPerDatagram) {
-				send(affinitykey.Encode(some, time.Now()))
+				if err := send(affinitykey.Encode(some, time.Now())); err != nil {
+					return // no process reads, so each further message would wait as long
+				}
 			}
 		}
 	}

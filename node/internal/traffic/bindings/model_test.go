@@ -55,6 +55,7 @@ type history struct {
 var steps = map[string]func(history){
 	"drain": history.drain, "remove": history.remove, "crash": history.crash, "stall": history.stall,
 	"late row": history.addLate, "restart": history.restart, "upgrade": history.upgrade, "cut": history.cut,
+	"reused id": history.reuseID, "crash and removal": history.crashAndRemove,
 }
 
 func (h history) run() {
@@ -141,6 +142,27 @@ func (h history) crash() {
 	h.judge(b, false)
 }
 
+// crashAndRemove lets some POPs choose with the row of the lost backend, and others without it. That may split a room,
+// so all keys may move until it has healed.
+func (h history) crashAndRemove() {
+	if len(h.listed()) <= 3 {
+		return
+	}
+	b := oneOf(h, h.listed())
+	h.change(func() {
+		b.hasCrashed, b.isRemoved = true, true
+		for _, other := range h.servers {
+			other.isExcused = true
+		}
+	})
+	h.disconnect(func(m *member) bool { return m.backend == b.id })
+	for _, pop := range modelPOPs {
+		time.Sleep(h.upTo(h.distance))
+		h.sendRows(pop)
+	}
+	h.visit()
+}
+
 // stall is too short for a health check, and ends no connection.
 func (h history) stall() {
 	b := oneOf(h, h.listed())
@@ -151,6 +173,19 @@ func (h history) stall() {
 
 func (h history) addLate() {
 	h.addServer(oneOf(h, modelPOPs)[:2])
+	h.sendRowsLate()
+}
+
+// reuseID brings a removed backend back, as a new replica does that gets the address of an old one.
+func (h history) reuseID() {
+	if i := slices.IndexFunc(h.servers, func(b *server) bool { return b.isRemoved }); i >= 0 {
+		h.change(func() { *h.servers[i] = server{id: h.servers[i].id, region: h.servers[i].region} })
+		h.sendRowsLate()
+	}
+}
+
+// sendRowsLate opens rooms while one POP lacks the present rows.
+func (h history) sendRowsLate() {
 	late := oneOf(h, modelPOPs)
 	for _, pop := range modelPOPs {
 		if pop != late {
@@ -189,7 +224,7 @@ func (h history) upgrade() {
 	logIn()
 	old.retire()
 	old.keys.AnnounceSince(copiedAt, time.Now())
-	stop := bindings.ForwardKeys(old.keys, func(body []byte) { _ = next.Keys().Adopt(body, time.Now()) })
+	stop := bindings.ForwardKeys(old.keys, func(body []byte) error { return next.Keys().Adopt(body, time.Now()) })
 	logIn()
 	h.start(old.name, next)
 	time.Sleep(2 * time.Second) // until the POPs have exchanged their tables

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/netip"
+	"os"
 	"slices"
 	"sync"
 	"testing"
@@ -173,7 +174,7 @@ func (w *world) connect(m *member) {
 		case c.Backend == nil:
 			tried = nil
 			sleep.For(w.ctx, 250*time.Millisecond)
-		case p.Reaches(w.ctx, c.Backend):
+		case p.reaches(w.ctx, c.Backend):
 			c.Slot.Served()
 			p.router.Bind(q, c, time.Now())
 			if w.arrive(m, p, c) {
@@ -283,8 +284,15 @@ func (p *process) AwaitsSessions() bool {
 	return time.Since(p.started) <= 10*time.Second && p.sharer.AwaitsTable()
 }
 
-// Reaches implements bindings.Server.
-func (p *process) Reaches(ctx context.Context, to *mesh.Backend) bool {
+// TryConnect implements bindings.Server.
+func (p *process) TryConnect(ctx context.Context, to *mesh.Backend) (time.Duration, error) {
+	if !p.reaches(ctx, to) {
+		return 0, os.ErrDeadlineExceeded
+	}
+	return 0, nil
+}
+
+func (p *process) reaches(ctx context.Context, to *mesh.Backend) bool {
 	var b server
 	p.change(func() { b = *p.serverLocked(to.ID) })
 	if b.isStalled || b.cutFrom == p.name {
