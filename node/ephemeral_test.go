@@ -62,8 +62,8 @@ func (p *virtualPOP) tablesWith(name string) (tables []string) {
 }
 
 func (p *virtualPOP) warns(id string) bool {
-	warnings, advice := p.warnings.List()
-	return slices.ContainsFunc(slices.Concat(warnings, advice), func(w api.Warning) bool { return w.Help == id })
+	list, _ := p.warnings.List()
+	return slices.ContainsFunc(list, func(w api.Warning) bool { return w.Help == id })
 }
 
 // pending writes a row, and returns the POPs that have not confirmed it after some time.
