@@ -17,7 +17,8 @@ func newServiceRemove(t *target) *cobra.Command {
 		Long: `Removes a service with its options and routes. The POPs close its listeners.
 Open connections stay open.
 
-The backends stay, unless you give --with-backends.`,
+The backends stay, unless you give --with-backends. If the default listener
+serves the app, it goes on doing so; "service set APP --private" ends that.`,
 		Example: `  edgeproxy service remove myapp --with-backends`,
 		Args:    checkArgs("an APP"),
 	}

@@ -129,7 +129,7 @@ func fact(label, text string) string { return wrap(fmt.Sprintf("%-15s", label), 
 func (s *shownSite) text() string {
 	v, site := s.Service, s.snap.Service(s.Service.App)
 	text := fact("service", v.App) + fact("names", strings.Join(v.SNI, ", ")) +
-		fact("listen", cmp.Or(around("", strings.Join(v.Listen, ", "), " ("+v.Mode+")"), "no listener of its own")) +
+		fact("listen", listenText(v)) +
 		fact("certificate", certificateText(v)) + fact("maintenance", maintenanceText(v))
 	if !slices.ContainsFunc(s.Targets, func(t shownTarget) bool { return t.App == v.App }) { // routes take all requests
 		text += fact("options", strings.Join(optionWords(v, ownLines...), " "))
@@ -151,6 +151,14 @@ func (s *shownSite) text() string {
 		text += "\n" + s.targetText(t)
 	}
 	return text
+}
+
+func listenText(s api.Service) string {
+	own := cmp.Or(around("", strings.Join(s.Listen, ", "), " ("+s.Mode+")"), "no listener of its own")
+	if s.AtDefault {
+		return own + "; the default listener serves it"
+	}
+	return own
 }
 
 func certificateText(s api.Service) string {

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/internal/system/listenaddr"
+	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
 	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/reports/warnings"
@@ -118,6 +119,14 @@ func (c *comparison) compareListeners(app string) {
 		if isOpen && (wasClosed || !slices.Contains(reached, other)) {
 			c.say(wasClosed, "app %s is now open to the clients of the service %s", other, app)
 		}
+	}
+}
+
+// noteStillAtDefault says that an app stays at the default listener although its service is removed.
+func (c *comparison) noteStillAtDefault(app string) {
+	was, now := c.before.apps[app], c.after.apps[app]
+	if c.IsRemoval && was.hasService && !now.hasService && was.atDefault && now.atDefault && now.backends > 0 {
+		c.say(false, "the default listener still serves app %s; to take it off: edgeproxy service set %s --private", app, shellword.Quote(app))
 	}
 }
 
