@@ -107,13 +107,13 @@ func (k *keySearch) remembered() string {
 
 // awaitsTable reports whether the key may have a binding that this starting POP has yet to get.
 func (k *keySearch) awaitsTable() bool {
-	return k.bound == "" && k.source != nil && k.keys.Keeps(k.key.Service) && k.source.AwaitsSessions()
+	return k.bound == "" && !k.asked.SkipsNews && k.source != nil && k.keys.Keeps(k.key.Service) && k.source.AwaitsSessions()
 }
 
 // awaitsBackend reports whether the client waits for its key's backend, whose row, address or first verdict is late
 // at this POP. A client whose wait is over takes another backend.
 func (k *keySearch) awaitsBackend() bool {
-	if k.bound == "" || k.isOverdue || k.asked.IsTCP && k.asked.NoQueue {
+	if k.bound == "" || k.isOverdue || k.asked.SkipsNews || k.asked.IsTCP && k.asked.NoQueue {
 		return false
 	}
 	lacksVerdict := k.table.withheld[k.bound] == Unchecked && !k.router.Slots.Get(k.bound).health.IsDown()
@@ -144,7 +144,7 @@ func (k *keySearch) isBackendLate() bool {
 // awaitsAddress reports whether this POP has yet to get an answer for the name of a row, from DNS or from other POPs.
 func awaitsAddress(snap *mesh.Snapshot, row *mesh.Backend) bool {
 	_, why, isLeftOut := snap.LeftOut(row.ID)
-	return !row.Addr.IsValid() && (!isLeftOut || strings.HasSuffix(why, mesh.BeingResolved))
+	return !row.Addr.IsValid() && (!isLeftOut || strings.HasSuffix(why, mesh.BeingResolved) || strings.HasSuffix(why, mesh.LookupFailed))
 }
 
 // rowOf returns the row of a backend, also if this POP lacks its address, or nil. For a replica that has gone, it returns another one.

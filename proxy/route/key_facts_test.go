@@ -43,6 +43,7 @@ func TestKeyLeavesAMissingBackendOnlyIfThatHasGone(t *testing.T) {
 		}, false, false},
 		"the binding is older than the process": {func(p *keyedPOP) { p.learn("web-9", p.now.Add(-time.Second)) }, false, true},
 		"the POP has yet to resolve its name":   {leftOut("web.example" + mesh.BeingResolved), true, false},
+		"the POP's DNS server does not answer":  {leftOut("cannot resolve web.example: " + mesh.LookupFailed), true, false},
 		"its name does not exist":               {leftOut("cannot resolve web.example"), false, true},
 		"the POP has had it":                    {hadIt, false, true},
 		"its id is in use again": {func(p *keyedPOP) {

@@ -56,14 +56,20 @@ func TestConnectionsThatWaitForNewsAreLimited(t *testing.T) {
 	affinity.Keys().Bind(affinitykey.Key{Service: "web", Hash: late}, "", "b", start)
 	for _, g.Query.Key = range []uint64{unknown, late} {
 		finder, all := search.NewFinder(router), make([]search.Search, limit+1)
-		for i := range all {
-			if step := all[i].Next(finder, g, start, 1); step.IsWait() != (i < limit) {
+		for i := range limit {
+			if step := all[i].Next(finder, g, start, 1); !step.IsWait() {
 				t.Fatalf("connection %d with the key %d gets the step %v", i, g.Query.Key, step.Action)
 			}
 		}
+		served := all[limit].Next(finder, g, start, 1)
+		if served.Action != search.Connect {
+			t.Fatalf("the connection beyond the limit with the key %d gets the step %v", g.Query.Key, served.Action)
+		}
+		served.Choice.Slot.Release(0)
 		all[0].End(finder)
-		if step := all[limit].Next(finder, g, start, 1); !step.IsWait() {
-			t.Errorf("after a connection with the key %d has left, the next gets the step %v", g.Query.Key, step.Action)
+		g.Query.Key = late // the unknown key has a backend by now
+		if step := new(search.Search).Next(finder, g, start, 1); !step.IsWait() {
+			t.Errorf("after a connection has left, the next gets the step %v", step.Action)
 		}
 	}
 }
