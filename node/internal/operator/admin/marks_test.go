@@ -71,6 +71,7 @@ func TestAppsAtTheDefaultListener(t *testing.T) {
 		"a corrected app":                    {then(backend("w1", "wbe"), setBackend("w1", "app", "web"), backend("x1", "wbe")), "web"},
 		"undo of a misspelled app's removal": {then(backend("x1", "wbe"), removeBackend("x1"), web, undoSecondLast), "web"},
 		"a repaired row":                     {then(web, plainSQL("INSERT INTO options VALUES ('services/web/restrict_typo', '1')"), db, set("web", "soft_limit", 5), plainSQL("DELETE FROM options")), "web"},
+		"a row that a command repairs":       {then(web, plainSQL("INSERT INTO services (app, proxy_protocol) VALUES ('web', 'v9')"), set("web", "proxy_protocol", "v2")), "web"},
 		"a site takes the app":               {then(web, set("shop", "listen", ":81"), set("shop", "fallback", "web"), set("shop", "fallback", "")), ""},
 		"undo of that":                       {then(web, set("shop", "listen", ":81"), set("shop", "fallback", "web"), undo), "web"},
 		"a former fallback":                  {then(web, set("shop", "listen", ":81", "fallback", "db"), insertBackend("db"), set("shop", "fallback", "")), "web"},

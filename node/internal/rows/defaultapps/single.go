@@ -76,7 +76,7 @@ func (k Keeper) KeepForService(tx *sqlite.Tx, app string, change func() error) e
 		case m.served && !m.closed && other == app: // the change has called Open
 		case m.served && !m.closed:
 			err = cmp.Or(err, Close(tx, other))
-		default:
+		default: // also an app of SQL that has no mark yet, which an undo then leaves closed
 			err = cmp.Or(err, tx.Put(sqlite.DefaultApps, mesh.MarkClosed+other, map[string]any{"gone_ms": nil}))
 		}
 		err = cmp.Or(err, readErr)
