@@ -75,6 +75,21 @@ func TestOnePOPWithAProviderOrdersForAll(t *testing.T) {
 	}
 }
 
+// A POP that has just stopped still counts as alive, and may have the first turn.
+func TestWildcardWaitsForEachPOPWithAProvider(t *testing.T) {
+	pops := []string{"a", "b", "c"}
+	for _, names := range [][]string{{wildcard}, {apex}} {
+		row := mesh.Cert{ID: mesh.CertID(names), Names: names}
+		ranked := rankPOPs(row.ID, pops)
+		p := Picture{Alive: pops, WithDNS: ranked[1:]}
+		without := &Manager{cfg: Config{Node: ranked[0], DNS: &dnsprovider.Provider{}}}
+		last := &Manager{cfg: Config{Node: ranked[2], DNS: &dnsprovider.Provider{Client: &zone{}, Zones: []string{apex}}}}
+		if isLater := without.orderDelay(p, row) > last.orderDelay(p, row); isLater != isWildcard(names[0]) {
+			t.Errorf("%s: the POP without a provider waits %v, and the last with one %v", names, without.orderDelay(p, row), last.orderDelay(p, row))
+		}
+	}
+}
+
 func TestOrderDeletesTheRecordsOfAnInterruptedOne(t *testing.T) {
 	t.Parallel()
 	m, _, z := providerMesh(t, wildcard)
