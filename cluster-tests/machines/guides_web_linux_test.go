@@ -50,7 +50,8 @@ func (s *guideStage) logInToDjango() {
 			s.t.Errorf("the database has a public port on %s:\n%s", name, out)
 		}
 	}
-	if out := s.machines["us"].run("head -c 11000000 /dev/zero | curl -s --data-binary @- https://example.com/admin/"); !strings.HasPrefix(out, "413") {
+	// With HTTP/2, curl ends its body early when it sees the status. That error can reset the stream before the answer's text.
+	if out := s.machines["us"].run("head -c 11000000 /dev/zero | curl -s --http1.1 --data-binary @- https://example.com/admin/"); !strings.HasPrefix(out, "413") {
 		s.t.Errorf("a body of 11 MB gets %.100s", out)
 	}
 }
