@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -198,7 +199,10 @@ func TestHungDiskKeepsSystemdNotified(t *testing.T) {
 	p.Start(t)
 	disk.SlowSync(50 * time.Second)
 	defer disk.SlowSync(0)
-	p.SQL(t, "UPDATE backends SET weight = 3")
+	// If one of the POP's own writes hangs first, this one waits for the end of the hang, or fails.
+	var write sync.WaitGroup
+	write.Go(func() { _ = p.Write("UPDATE backends SET weight = 3") })
+	defer write.Wait()
 	p.WaitFor(t, func() error { return p.CheckNotReady("the disk hangs") })
 	if err := os.Symlink(socket, socket+".link"); err != nil { // so no earlier message is heard
 		t.Fatal(err)
