@@ -199,9 +199,13 @@ func TestHungDiskKeepsSystemdNotified(t *testing.T) {
 	p.Start(t)
 	disk.SlowSync(50 * time.Second)
 	defer disk.SlowSync(0)
-	// If one of the POP's own writes hangs first, this one waits for the end of the hang, or fails.
+	// If one of the POP's own writes hangs first, this one waits for the end of the hang.
 	var write sync.WaitGroup
-	write.Go(func() { _ = p.Write("UPDATE backends SET weight = 3") })
+	write.Go(func() {
+		if err := p.Write("UPDATE backends SET weight = 3"); err != nil {
+			t.Error(err)
+		}
+	})
 	defer write.Wait()
 	p.WaitFor(t, func() error { return p.CheckNotReady("the disk hangs") })
 	if err := os.Symlink(socket, socket+".link"); err != nil { // so no earlier message is heard
