@@ -144,7 +144,8 @@ func (k *keySearch) isBackendLate() bool {
 // awaitsAddress reports whether this POP has yet to get an answer for the name of a row, from DNS or from other POPs.
 func awaitsAddress(snap *mesh.Snapshot, row *mesh.Backend) bool {
 	_, why, isLeftOut := snap.LeftOut(row.ID)
-	return !row.Addr.IsValid() && (!isLeftOut || strings.HasSuffix(why, mesh.BeingResolved) || strings.HasSuffix(why, mesh.LookupFailed))
+	lacksAnswer := !isLeftOut || strings.HasSuffix(why, mesh.BeingResolved) || strings.HasSuffix(why, mesh.LookupFailed)
+	return !row.Addr.IsValid() && lacksAnswer
 }
 
 // rowOf returns the row of a backend, also if this POP lacks its address, or nil. For a replica that has gone, it returns another one.

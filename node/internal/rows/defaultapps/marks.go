@@ -90,10 +90,11 @@ func writeMark(tx Tx, before, after State, app string, isFirst bool) error {
 	isOpened := after.has(served) && !before.has(served) || before.has(closed) // by Open, or by an undo that has deleted closed
 	isTakenBack := before.has(served) && !after.has(served)                    // by the undo of Open
 	isRepaired := before.isInvalid(app) && before.has(served)
+	isMeantForDefault := before.Serves(app) || isOpened || isFirst || isRepaired
 	switch {
 	case before.isInvalid(app) && after.isInvalid(app): // the repaired row decides
 		return nil
-	case after.admits(app) && !isTakenBack && (before.Serves(app) || isOpened || isFirst || isRepaired):
+	case after.admits(app) && !isTakenBack && isMeantForDefault:
 		return after.add(tx, served)
 	case before.Serves(app) && before.apps[app]: // only such a mark enters the history, so undo opens no other app
 		return Close(tx, app)
