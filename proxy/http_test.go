@@ -136,6 +136,16 @@ func TestTrustedForwarderNamesTheClient(t *testing.T) {
 	}
 }
 
+func TestCloudflareWorkerIsAClientUnlessItIsListedByItself(t *testing.T) {
+	for network, want := range map[string]string{"2a06:98c0::/29": "2a06:98c0:3600::103", "2a06:98c0:3600::103/128": "198.51.100.7"} {
+		settings := Settings{Forwarders: append(loopback, netip.MustParsePrefix(network))}
+		r := startSites(t, setup{Config: Config{Settings: settings}, targets: []target{webBackend(t, "a", describing)}}, plainSite)
+		for _, worker := range []string{"2a06:98c0:3600::103", "[2A06:98C0:3600:0::103]:443, 127.0.0.2"} {
+			sendRaw(t, r.addr, "GET / HTTP/1.1\nHost: h\nX-Forwarded-For: 198.51.100.7, "+worker+"\n\n").expect(t, 200, "X-Forwarded-For: "+want+"\r")
+		}
+	}
+}
+
 func TestRulesAndLimitsApplyBehindAForwarder(t *testing.T) {
 	allowed := []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
 	settings := Settings{Forwarders: loopback, Guard: guard.Rules{Allow: allowed, Connections: 1, IPv4Bits: 32}}
