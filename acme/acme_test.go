@@ -20,6 +20,10 @@ func TestExplain(t *testing.T) {
 			t.Errorf("%s: %s", kind, got)
 		}
 	}
+	paused := acme.Problem{Type: acme.ProblemTypeRateLimited, Detail: "Please visit: https://ca.example/sfe/v1/unpause?jwt=a.b"}
+	if got := explain(paused); !strings.HasSuffix(got, "a.b; "+unpauseRemedy) {
+		t.Errorf("paused: %s", got)
+	}
 	_, err := http.Get("https://127.0.0.1:1/dir")
 	if got := explain(err); !strings.Contains(got, "connection refused") || !strings.HasSuffix(got, "https://127.0.0.1:1") {
 		t.Errorf("no network: %s", got)

@@ -2,7 +2,9 @@ package acme
 
 import (
 	"bytes"
+	"crypto/x509"
 	"fmt"
+	"math/big"
 	"net/http"
 	"slices"
 	"strings"
@@ -70,5 +72,25 @@ func TestPOPWithAPartialCertificateKeepsItsTurn(t *testing.T) {
 	}
 	if pops[1] != pops[0] || pops[2] == pops[1] {
 		t.Errorf("the orders were placed by %v", pops)
+	}
+}
+
+func TestEachRefusalOfAReplacementIsJudgedByItself(t *testing.T) {
+	t.Parallel()
+	for status, want := range map[int]int64{http.StatusForbidden: 2, http.StatusTooManyRequests: 1} {
+		authority := startPebble(t, 90*day, false)
+		m, pops := newMesh(t, authority.directory)
+		manager := pops[m.alive[0]]
+		ca := manager.newAuthority(authority.directory)
+		defer ca.close()
+		if err := manager.logIn(t.Context(), ca); err != nil {
+			t.Fatal(err)
+		}
+		ca.retryAfter = time.Hour // an earlier refusal was about another name
+		authority.refuseOrders(status, "")
+		_, err := newOrder(t.Context(), ca, []string{shop}, &x509.Certificate{SerialNumber: big.NewInt(1), AuthorityKeyId: []byte{1}})
+		if orders := int64(authority.orders.Load()); err == nil || orders != want {
+			t.Errorf("status %d: %d orders, %v", status, orders, err)
+		}
 	}
 }
