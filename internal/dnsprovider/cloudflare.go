@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/internal/system/publicroots"
@@ -16,9 +17,16 @@ import (
 )
 
 const (
-	cloudflareHost     = "api.cloudflare.com"
-	maxResponse        = 1 << 20 // bytes
-	codeMalformedToken = 6003    // comes with status 400
+	cloudflareHost = "api.cloudflare.com"
+	maxResponse    = 1 << 20 // bytes
+)
+
+// Cloudflare's own codes of errors.
+const (
+	codeMalformedToken  = 6003 // comes with status 400
+	codeMissingRecord   = 81044
+	codeExistingRecord  = 81057
+	codeIdenticalRecord = 81058
 )
 
 // cloudflareClient changes records through Cloudflare's API.
@@ -35,13 +43,27 @@ func publicTransport() *http.Transport {
 
 func (c cloudflareClient) Add(ctx context.Context, r Record) error {
 	_, err := c.api.AppendRecords(ctx, r.Zone+".", r.forLibdns())
+	if hasCode(err, codeExistingRecord, codeIdenticalRecord) {
+		return nil
+	}
 	return c.explain(err, r)
 }
 
-// Delete also succeeds if the search for the record is refused, because libdns drops that error. The record then stays.
+// failureKey is the context key of an *error, in which httpClient stores a failure.
+type failureKey struct{}
+
 func (c cloudflareClient) Delete(ctx context.Context, r Record) error {
-	_, err := c.api.DeleteRecords(ctx, r.Zone+".", r.forLibdns())
-	return c.explain(cmp.Or(err, ctx.Err()), r)
+	var searchErr error // libdns drops it, and would report success for a record that stays
+	_, err := c.api.DeleteRecords(context.WithValue(ctx, failureKey{}, &searchErr), r.Zone+".", r.forLibdns())
+	if hasCode(err, codeMissingRecord) {
+		return nil
+	}
+	return c.explain(cmp.Or(err, ctx.Err(), searchErr), r)
+}
+
+func hasCode(err error, codes ...int) bool {
+	status, _ := errors.AsType[statusError](err)
+	return slices.Contains(codes, status.code)
 }
 
 func (r Record) forLibdns() []libdns.Record {
@@ -62,7 +84,9 @@ func (c cloudflareClient) explain(err error, r Record) error {
 		return unreachable(cloudflareHost, strings.ReplaceAll(reason, c.api.APIToken, "(hidden)"))
 	case status.isAboutToken():
 		return refusedToken(status.Error(), "set a valid token with Zone:Read and DNS:Edit for "+r.Zone+", and restart the POP")
-	case status.isAboutRecord():
+	case status.status == http.StatusTooManyRequests:
+		return fmt.Errorf("%w (%s); after 1,200 calls Cloudflare blocks the token's user for 5 minutes, so wait for the next try", ErrUnreachable, status)
+	case status.status/100 == 4:
 		return fmt.Errorf("the DNS provider rejects the TXT record %s (%w); check the zone's other records of that name, and its quota", r.Name, status)
 	case hasStatus:
 		return unreachable(cloudflareHost, status.Error())
@@ -94,15 +118,19 @@ func (e statusError) isAboutToken() bool {
 	return e.status == http.StatusUnauthorized || e.status == http.StatusForbidden || e.code == codeMalformedToken
 }
 
-func (e statusError) isAboutRecord() bool {
-	return e.status/100 == 4 && e.status != http.StatusTooManyRequests
-}
-
 // httpClient sends the requests of libdns. It follows no redirect, and limits the size of a response.
 type httpClient struct{ transport http.RoundTripper }
 
 // Do implements cloudflare.HTTPClient. Its error is a transportError or a statusError.
 func (c httpClient) Do(r *http.Request) (*http.Response, error) {
+	response, err := c.send(r)
+	if failure, ok := r.Context().Value(failureKey{}).(*error); ok && err != nil {
+		*failure = err
+	}
+	return response, err
+}
+
+func (c httpClient) send(r *http.Request) (*http.Response, error) {
 	response, err := c.transport.RoundTrip(r)
 	if err != nil {
 		return nil, transportError{err}

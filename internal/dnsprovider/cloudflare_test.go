@@ -75,7 +75,7 @@ func TestCloudflareFailuresNameTheCauseButNotTheToken(t *testing.T) {
 		{withZone(echo(403, 10000)), "DNS:Edit for example.com"},
 		{respond(200, `{"result":[]}`), "has no zone example.com"},
 		{withZone(echo(400, 81045)), "rejects the TXT record _acme-challenge.example.com"},
-		{echo(429, 971), "unreachable (HTTP 429"},
+		{echo(429, 971), "for 5 minutes"},
 		{respond(502, token), "unreachable (HTTP 502)"},
 		{respond(307, ""), "unreachable (HTTP 307)"},
 		{echo(200, 1), "unreachable (invalid response)"},
@@ -87,6 +87,26 @@ func TestCloudflareFailuresNameTheCauseButNotTheToken(t *testing.T) {
 		if !strings.Contains(got, test.want) || strings.Contains(got, token[:8]) {
 			t.Errorf("%d: got %q, want %q", i, got, test.want)
 		}
+	}
+}
+
+func TestCloudflareDeleteFailsIfTheSearchIsRefused(t *testing.T) {
+	err := withClient(newCloudflare(token, withZone(respond(429, "")))).Delete(t.Context(), "example.com", proof)
+	if !errors.Is(err, ErrUnreachable) {
+		t.Errorf("the record stays, and the result is %v", err)
+	}
+}
+
+func TestCloudflareChangeThatAnotherPOPHasMadeSucceeds(t *testing.T) {
+	api := withZone(func(r *http.Request) (*http.Response, error) {
+		return map[string]mockAPI{
+			http.MethodGet:    respond(200, `{"result":[{"id":"own","content":"`+proof+`"}]}`),
+			http.MethodDelete: respond(404, `{"errors":[{"code":81044}]}`),
+			http.MethodPost:   respond(400, `{"errors":[{"code":81058}]}`),
+		}[r.Method](r)
+	})
+	if err := withClient(newCloudflare(token, api)).Add(t.Context(), "example.com", proof); err != nil {
+		t.Error(err)
 	}
 }
 
