@@ -84,6 +84,10 @@ func TestFailuresDoNotRepeatTheURL(t *testing.T) {
 		case "/busy":
 			w.Header().Set("Retry-After", "1e99")
 			http.Error(w, r.RequestURI, http.StatusTooManyRequests)
+		case "/archived":
+			http.Error(w, "channel_is_archived", http.StatusGone)
+		case "/supergroup":
+			http.Error(w, `{"ok":false,"parameters":{"migrate_to_chat_id":-1001234567890}}`, http.StatusBadRequest)
 		case "/broken":
 			panic(http.ErrAbortHandler)
 		}
@@ -100,12 +104,14 @@ func TestFailuresDoNotRepeatTheURL(t *testing.T) {
 	}{
 		{url: plain.URL + "/moved", want: "status 302"},
 		{url: plain.URL + "/busy", want: "status 429", pause: maxRetryAfter},
+		{url: plain.URL + "/archived", want: "channel still exist"},
+		{url: plain.URL + "/supergroup", want: "chat_id=-1001234567890"},
 		{url: plain.URL + "/broken", want: "no valid HTTP"},
 		{url: private.URL, want: "certificate"},
 		{url: strings.Replace(plain.URL, "127.0.0.1", "localhost", 1), guard: "forbidden", want: "address is forbidden"},
 	} {
 		to, _ := url.Parse(c.url + "?secret")
-		err := send(t.Context(), c.guard, to, "json", message{})
+		err := send(t.Context(), c.guard, to, "telegram", message{})
 		refusal, _ := errors.AsType[statusError](err)
 		if text := fmt.Sprint(err); !strings.Contains(text, c.want) || strings.Contains(text, "secret") || refusal.retryAfter != c.pause {
 			t.Errorf("%s: %v", c.url, err)

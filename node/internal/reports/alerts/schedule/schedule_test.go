@@ -21,6 +21,8 @@ type world struct {
 	pops       []*pop
 	findings   []schedule.Finding // at all POPs
 	teamIsDown bool
+	isGone     bool           // both receivers respond with 404
+	inVain     map[string]int // such calls, by receiver
 	told       []string
 	heartbeats int
 }
@@ -92,6 +94,9 @@ func (w *world) finish(p *pop, task schedule.Task, events []schedule.Event) {
 	case !task.Probe && len(events) == 0:
 	case p.noInternet:
 		p.Failed(task.Receiver)
+	case w.isGone:
+		w.inVain[task.Receiver]++
+		p.Gone(task.Receiver)
 	case w.teamIsDown && task.Receiver == "team":
 		p.Refused(task.Receiver, 0)
 	case task.Probe:
@@ -278,4 +283,23 @@ func TestNetworkThatReturnsDuringTheProbeTellsNoOldNews(t *testing.T) {
 	w.expect(nil, 30*time.Second, "")
 	p.side = 1
 	w.expect(nil, 50*time.Second, "")
+}
+
+func TestDeletedWebhookIsCalledEverMoreRarely(t *testing.T) {
+	w := newWorld(t, 1)
+	w.isGone, w.inVain = true, map[string]int{}
+	w.expect(nil, 10*minute, "")
+	if n := w.inVain["monitor"]; n < 10 {
+		t.Errorf("%d heartbeats in 10 minutes", n)
+	}
+	for _, subject := range []string{"shop", "wiki"} { // the delivery between them resets the pause
+		w.isGone, w.inVain = true, map[string]int{}
+		w.expect(outages(subject), time.Hour, "")
+		if n := w.inVain["team"]; n < 10 || n > 12 {
+			t.Errorf("%d calls in an hour", n)
+		}
+		w.isGone = false
+		w.expect(outages(subject), 11*minute, "begins "+subject)
+		w.expect(nil, time.Hour, "ends "+subject)
+	}
 }
