@@ -89,6 +89,17 @@ func (r Rule) check(hasValue bool) error {
 	return nil
 }
 
+// CheckNoOperator returns an error if the rule's name has an operator of another proxy, as "legacy!=yes" has. HTTP
+// allows such a name, so Parse accepts it.
+func (r Rule) CheckNoOperator() error {
+	endsInOperator := r.Value != "" && strings.ContainsAny(r.Name[len(r.Name)-1:], "!~^$*|")
+	if !endsInOperator && !strings.HasPrefix(r.Name, "!") {
+		return nil
+	}
+	return fmt.Errorf(`%.80q would wait for a %s named %q: rules have no negation and no patterns, and "=" compares the whole value; `+
+		`name the requests that the app should get, as in %s`, r.Text, r.Kind, r.Name, examples)
+}
+
 // maxLines limits the headers of a request that an operator describes.
 const maxLines = 32
 

@@ -20,14 +20,14 @@ func (s Services) hasBackends(app string) bool {
 	return slices.ContainsFunc(s.Router.Snapshot().Backends, func(b mesh.Backend) bool { return b.App == app })
 }
 
-// CheckMistaken returns an error if a patch has a file's name for a page, or an address for an app. It accepts the values
-// that the service has already, and any app that has backends.
+// CheckMistaken returns an error if a patch has a file's name for a page, an address for an app, or a rule with an
+// operator. It accepts the values that the service has already, and any app that has backends.
 func CheckMistaken(old *mesh.Service, set api.ServicePatch, hasBackends func(app string) bool) error {
 	if set.Force {
 		return nil
 	}
 	given, s := schema.Given(set), mesh.Service{App: old.App}
-	for _, key := range []string{"error_page", "send_to", "fallback"} {
+	for _, key := range []string{"error_page", "send_to", "fallback", "match"} {
 		_ = mesh.Tables.Get(sqlite.Services.Name).Option(key).Field.Read(&s, given[key]) // the caller reports invalid values
 		for _, app := range s.ServingApps() {
 			err := routes.CheckNoAddress(app)
@@ -35,6 +35,11 @@ func CheckMistaken(old *mesh.Service, set api.ServicePatch, hasBackends func(app
 			if err != nil && isNew && !hasBackends(app) {
 				return &mesh.FieldError{Field: key, Message: err.Error()}
 			}
+		}
+	}
+	for _, rule := range s.Match {
+		if err := rule.CheckNoOperator(); err != nil && !slices.Contains(old.Match, rule) {
+			return &mesh.FieldError{Field: "match", Message: err.Error()}
 		}
 	}
 	if name := strings.TrimSpace(s.ErrorPage); s.ErrorPage != old.ErrorPage && fileName.MatchString(name) {
