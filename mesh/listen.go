@@ -35,8 +35,7 @@ var proxyVersion = oneOf(ProxyOff, ProxyV1, ProxyV2)
 
 func (v ProxyVersion) String() string { return proxyVersions[v] }
 
-// Local returns the header for a connection that edgeproxy makes for itself, such as a health
-// check. It contains no client address. For ProxyOff it is nil.
+// Local returns a header that names no client. For ProxyOff it is nil.
 func (v ProxyVersion) Local() []byte {
 	switch v {
 	case ProxyV1:

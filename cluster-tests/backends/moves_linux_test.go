@@ -187,7 +187,7 @@ func TestAgentChecksAsPOPsDo(t *testing.T) {
 		}
 		return nil
 	})
-	if head := <-requests; !strings.HasPrefix(head, "PROXY UNKNOWN\nGET / ") || !strings.Contains(head, "Host: shop.example.com\n") {
+	if head := <-requests; !strings.HasPrefix(head, "PROXY TCP4 127.") || !strings.Contains(head, fmt.Sprint(addr.Port(), "\nGET / ")) || !strings.Contains(head, "Host: shop.example.com\n") {
 		t.Errorf("the first check is %q", head)
 	}
 }
