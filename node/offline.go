@@ -90,7 +90,7 @@ type Finding struct {
 // database that does not exist is a problem.
 func Check(ctx context.Context, cfg *config.Config) []Finding {
 	var found []Finding
-	if err := installation.CheckLeft(cfg.DBPath, cfg.Drain); err != nil {
+	if err := installation.CheckLeft(cfg.DBPath, cfg.Drain, false); err != nil {
 		found = append(found, Finding{Where: "start", Problem: err.Error()})
 	}
 	for _, f := range filecheck.Run(ctx, cfg, reservedAddrs(Addrs{Listen: cfg.Listen, API: cfg.APIAddr, Gossip: cfg.GossipAddr, Sync: cfg.SyncAddr, DNS: cfg.DNSListen()})) {

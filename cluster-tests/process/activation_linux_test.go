@@ -3,6 +3,7 @@ package process
 import (
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -14,7 +15,14 @@ import (
 // also clients that connected before it started.
 func TestSocketActivation(t *testing.T) {
 	needs.Declare(t, needs.Time)
-	p := harness.NewPOP(t, harness.NoAffinity, "EDGEPROXY_LISTEN_ADDR=192.0.2.1:1") // no address of this machine
+	settings := filepath.Join(t.TempDir(), "edgeproxy.yaml")
+	writeSettings := func(text string) {
+		if err := os.WriteFile(settings, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	writeSettings("listen_addr: 192.0.2.1:1") // no address of this machine
+	p := harness.NewPOP(t, harness.NoAffinity, "EDGEPROXY_LISTEN_ADDR=", "EDGEPROXY_CONFIG="+settings)
 	var files []*os.File
 	var addrs []string
 	for range 2 {
@@ -57,7 +65,9 @@ func TestSocketActivation(t *testing.T) {
 		p.BackendFor(t, "")
 	}
 
-	p.Upgrade(t) // which passes the sockets on, too
+	// An upgrade passes the sockets on, too, even if the setting that they replace has changed.
+	writeSettings("listen_addr: 192.0.2.1:2")
+	p.Upgrade(t)
 	for range 20 {
 		p.BackendFor(t, "")
 	}

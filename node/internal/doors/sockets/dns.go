@@ -30,8 +30,7 @@ func (s *Sockets) openDNS(ctx context.Context, cfg *config.Config) error {
 	}
 	if len(streams) > 0 && len(packets) > 0 {
 		held := streams[0].Addr().String()
-		fromSystemd := !s.estate.Succeeds() // systemd's unit decides the address, not the setting
-		if fromSystemd || cfg.DNSListen() != "" && s.previous.Addr("dns_addr", cfg.DNSListen()) == held {
+		if s.isActivated(upgrade.SocketDNS) || cfg.DNSListen() != "" && s.previous.Addr("dns_addr", cfg.DNSListen()) == held {
 			s.DNS = inherited
 			s.DNS.AddAnycast(ctx, cfg.DNSListen(), cfg.Anycast, s.log)
 			return nil

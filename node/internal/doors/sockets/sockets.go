@@ -12,6 +12,7 @@ import (
 	"context"
 	"net"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/config"
@@ -39,7 +40,7 @@ type Sockets struct {
 }
 
 // New returns sockets that are not open yet. estate has those that can be inherited, and previous is the state
-// of the process before this one. Open sets in it whether systemd owns the sockets for clients.
+// of the process before this one. Open sets in it which sockets systemd owns.
 func New(estate *handover.Estate, previous *upgrade.State, log zerolog.Logger) *Sockets {
 	return &Sockets{estate: estate, previous: previous, log: log}
 }
@@ -55,6 +56,10 @@ func (s *Sockets) Open(ctx context.Context, cfg *config.Config) error {
 		return err
 	}
 	s.API = all[0]
+	for _, ln := range all[1:] {
+		ln.Close()
+		s.warnOfUnserved(upgrade.SocketAPI, "the API takes only one address")
+	}
 	if err := s.openDNS(ctx, cfg); err != nil {
 		return err
 	}
@@ -63,9 +68,24 @@ func (s *Sockets) Open(ctx context.Context, cfg *config.Config) error {
 		return err
 	}
 	for _, name := range s.estate.Left() {
-		s.log.Warn().Str("socket", name).Msg("inherited socket closed: its name (FileDescriptorName in systemd) must be one of " + strings.Join([]string{upgrade.SocketListen, upgrade.SocketAPI, upgrade.SocketDNS, upgrade.SocketDNSUDP}, ", "))
+		names := []string{upgrade.SocketListen, upgrade.SocketAPI, upgrade.SocketDNS, upgrade.SocketDNSUDP}
+		s.warnOfUnserved(name, "its name (FileDescriptorName in systemd) must be one of "+strings.Join(names, ", "))
 	}
 	return nil
+}
+
+// warnOfUnserved logs that an inherited socket is not served. systemd keeps it open, so connects still succeed.
+func (s *Sockets) warnOfUnserved(name, reason string) {
+	s.log.Warn().Str("socket", name).Str("reason", reason).Msg("inherited socket closed: its clients hang until you stop or correct its systemd unit")
+}
+
+// isActivated reports whether systemd owns an inherited socket, and records that for the next upgrade. Its unit then
+// decides the address, and not the setting.
+func (s *Sockets) isActivated(name string) bool {
+	if s.estate.IsFromSystemd() {
+		s.previous.Activated = append(s.previous.Activated, name)
+	}
+	return slices.Contains(s.previous.Activated, name)
 }
 
 // openClients opens the default listener, unless the setting turns it off.
@@ -74,6 +94,9 @@ func (s *Sockets) openClients(ctx context.Context, cfg *config.Config) error {
 		for _, f := range s.estate.Take(upgrade.SocketListen) {
 			f.Close()
 			s.Unserved = append(s.Unserved, upgrade.SocketListen)
+			if s.isActivated(upgrade.SocketListen) {
+				s.warnOfUnserved(upgrade.SocketListen, "listen_addr is off")
+			}
 		}
 		return nil
 	}
@@ -93,8 +116,7 @@ func (s *Sockets) inherit(ctx context.Context, cfg *config.Config, name, key, ad
 		return nil, err
 	}
 	if len(lns) > 0 {
-		// systemd's unit decides the address, not the setting.
-		fromSystemd := !s.estate.Succeeds()
+		fromSystemd := s.isActivated(name)
 		if name == upgrade.SocketListen && fromSystemd {
 			s.previous.Kept = true
 		}

@@ -32,8 +32,9 @@ func MarkLeft(db string) error {
 }
 
 // CheckLeft returns an error if the POP has left the mesh, and it is probably the machine that starts it now: after
-// a reboot, or by the restart policy of a container. drain is the time that the POP takes to stop. It changes nothing.
-func CheckLeft(db string, drain time.Duration) error {
+// a reboot, by the restart policy of a container, or by socket activation. drain is the time that the POP takes to
+// stop. It changes nothing.
+func CheckLeft(db string, drain time.Duration, isSocketActivated bool) error {
 	leftIn, err := os.ReadFile(leftFile(db))
 	if err != nil {
 		return nil
@@ -41,15 +42,15 @@ func CheckLeft(db string, drain time.Duration) error {
 	boot, _ := os.ReadFile(bootID)
 	info, err := os.Stat(leftFile(db))
 	restarted := err == nil && isContainer() && time.Since(info.ModTime()) < drain+restartTime
-	if restarted || !bytes.Equal(boot, leftIn) {
+	if restarted || isSocketActivated || !bytes.Equal(boot, leftIn) {
 		return fmt.Errorf("%w; disable its service or stop its container, or to join again delete %s", ErrLeft, leftFile(db))
 	}
 	return nil
 }
 
 // Rejoin is CheckLeft for a start. An operator's start lets the POP join again. After a refused one it stays out.
-func Rejoin(db string, drain time.Duration) error {
-	if err := CheckLeft(db, drain); err != nil {
+func Rejoin(db string, drain time.Duration, isSocketActivated bool) error {
+	if err := CheckLeft(db, drain, isSocketActivated); err != nil {
 		return errors.Join(err, atomicfile.Write(leftFile(db), []byte("stays out\n"), 0o600)) // which is no boot's ID
 	}
 	_ = os.Remove(leftFile(db)) // if it fails, the start after the next boot names the file

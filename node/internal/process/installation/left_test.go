@@ -20,7 +20,7 @@ func TestPOPThatLeftStaysOutAfterReboot(t *testing.T) {
 		if err := os.WriteFile(bootID, []byte(step.boot), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if err := Rejoin(db, 0); (err != nil) != step.refused || err != nil && !strings.Contains(err.Error(), db+".left") {
+		if err := Rejoin(db, 0, false); (err != nil) != step.refused || err != nil && !strings.Contains(err.Error(), db+".left") {
 			t.Errorf("start %d: %v", i, err)
 		}
 		if step.leaves && MarkLeft(db) != nil {
@@ -44,9 +44,19 @@ func TestContainerThatLeftStaysOutIfItRestartsAtOnce(t *testing.T) {
 		}
 		for _, after := range []time.Duration{firstStart, 2 * time.Hour} {
 			_ = os.Chtimes(leftFile(db), time.Time{}, time.Now().Add(-after)) // the file is gone if the POP has joined
-			if err := Rejoin(db, 30*time.Second); errors.Is(err, ErrLeft) != refused {
+			if err := Rejoin(db, 30*time.Second, false); errors.Is(err, ErrLeft) != refused {
 				t.Errorf("first start after %s, this one after %s: %v", firstStart, after, err)
 			}
 		}
+	}
+}
+
+func TestClientAtSystemdsSocketDoesNotUndoALeave(t *testing.T) {
+	db := t.TempDir() + "/routing.db"
+	if err := MarkLeft(db); err != nil {
+		t.Fatal(err)
+	}
+	if err := Rejoin(db, 0, true); !errors.Is(err, ErrLeft) {
+		t.Errorf("a start by a client: %v", err)
 	}
 }
