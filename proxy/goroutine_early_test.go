@@ -27,7 +27,8 @@ type noAnswer struct{ error }
 
 func (noAnswer) MaybeDelivered() {}
 
-func (p scriptedPOP) DialEarly(ctx context.Context, pop, backend string, first []byte, more func(context.Context, io.Writer)) (net.Conn, error) {
+func (p scriptedPOP) DialEarly(ctx context.Context, pop, backend string, early dialer.Early) (net.Conn, error) {
+	first, more := early.First, early.More
 	got := make([]byte, len(p.more))
 	if more != nil {
 		waiting, answer := context.WithCancel(ctx)

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/dialer"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
@@ -106,7 +107,7 @@ func (t tunnelTo) Dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	return fullOverlay{}.DialContext(ctx, "tcp", t.backend.String())
 }
 
-func (tunnelTo) DialEarly(context.Context, string, string, []byte, func(context.Context, io.Writer)) (net.Conn, error) {
+func (tunnelTo) DialEarly(context.Context, string, string, dialer.Early) (net.Conn, error) {
 	return nil, errors.ErrUnsupported
 }
 

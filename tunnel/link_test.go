@@ -151,6 +151,24 @@ func TestUnusedLinkCloses(t *testing.T) {
 	})
 }
 
+// TestEarlyDataWaitsWhileItsLinkLives: the link gives no answer, and ends after deadTimeout.
+func TestEarlyDataWaitsWhileItsLinkLives(t *testing.T) {
+	for patience, want := range map[time.Duration]time.Duration{0: 3 * time.Second, 10 * time.Second: 10 * time.Second, time.Hour: deadTimeout} {
+		virtualtime.Test(t, func(t *testing.T) {
+			l := newLine(t, roundTrip, 1<<20)
+			l.streams(t)
+			l.forget()
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+			defer cancel()
+			began, post := time.Now(), func(_ context.Context, w io.Writer) { _, _ = io.WriteString(w, "POST") }
+			_, err := l.near.DialEarly(ctx, "far", "x", dialer.Early{More: post, AnswerBy: began.Add(patience)})
+			if took := time.Since(began); !errors.As(err, new(unansweredError)) || took < want || took > want+2*time.Second {
+				t.Errorf("with a patience of %s: after %s, %v", patience, took, err)
+			}
+		})
+	}
+}
+
 // TestEarlyDataOnDeadLink checks that only data that is safe to repeat goes to a new link.
 func TestEarlyDataOnDeadLink(t *testing.T) {
 	for _, unsafe := range []string{"", "POST"} {
@@ -161,10 +179,10 @@ func TestEarlyDataOnDeadLink(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 			defer cancel()
 			calls := 0
-			_, err := l.near.DialEarly(ctx, "far", "x", []byte("hello"), func(_ context.Context, w io.Writer) {
+			_, err := l.near.DialEarly(ctx, "far", "x", dialer.Early{First: []byte("hello"), More: func(_ context.Context, w io.Writer) {
 				calls++
 				_, _ = io.WriteString(w, unsafe)
-			})
+			}})
 			if _, unanswered := errors.AsType[unansweredError](err); unanswered != (unsafe != "") || (calls == 1) != unanswered {
 				t.Errorf("with %q: %d attempts, %v", unsafe, calls, err)
 			}

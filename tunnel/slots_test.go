@@ -23,7 +23,7 @@ func TestFullBackendGetsNoEarlyData(t *testing.T) {
 		return &count, count.Admit(1, func() int64 { return 0 })
 	}
 	first := dial(t, local, dialer.SlotPrefix+"echo")
-	_, err := local.DialEarly(t.Context(), "remote", dialer.SlotPrefix+"echo", nil, func(_ context.Context, w io.Writer) { _, _ = io.WriteString(w, "once") })
+	_, err := local.DialEarly(t.Context(), "remote", dialer.SlotPrefix+"echo", dialer.Early{More: func(_ context.Context, w io.Writer) { _, _ = io.WriteString(w, "once") }})
 	if !errors.Is(err, dialer.ErrFull) {
 		t.Errorf("the second client: %v, want %v", err, dialer.ErrFull)
 	}

@@ -3,7 +3,6 @@ package dialer_test
 import (
 	"context"
 	"errors"
-	"io"
 	"net"
 	"testing"
 
@@ -13,7 +12,7 @@ import (
 
 type earlyLinks struct{}
 
-func (earlyLinks) DialEarly(context.Context, string, string, []byte, func(context.Context, io.Writer)) (net.Conn, error) {
+func (earlyLinks) DialEarly(context.Context, string, string, dialer.Early) (net.Conn, error) {
 	return nil, errors.ErrUnsupported
 }
 

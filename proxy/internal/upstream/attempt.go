@@ -4,6 +4,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/backlog"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -41,6 +42,7 @@ type Owner interface {
 
 // Early is data that goes to another POP together with the request to connect, which saves a round trip.
 type Early struct {
-	Bytes []byte
-	Safe  bool // they may arrive twice
+	Bytes    []byte
+	Safe     bool      // they may arrive twice
+	AnswerBy time.Time // unless Safe, the dial waits until then for a POP whose link lives; may be zero
 }

@@ -94,12 +94,15 @@ func (x *outbound) afterLoss(g *homes.Guest, out *http.Request, err error) error
 	switch {
 	case isUnsent(err):
 		return nil
-	case httpmsg.IsSafe(out) && !x.search.Resent:
+	case x.mayResend(out):
 		x.search.Resent = true
 		return nil
 	}
 	return failure.Broke.Because(fmt.Errorf("POP %s stopped answering, and the request may have run", g.Home))
 }
+
+// mayResend reports whether a guest can be repeated although it may have run.
+func (x *outbound) mayResend(out *http.Request) bool { return httpmsg.IsSafe(out) && !x.search.Resent }
 
 // askHome returns the verdict on a guest. If that names a backend, it sets x.homeConn.
 func (x *outbound) askHome(g *homes.Guest, out *http.Request) (verdict guest.Verdict, err error) {
@@ -108,7 +111,11 @@ func (x *outbound) askHome(g *homes.Guest, out *http.Request) (verdict guest.Ver
 	r := x.describeGuest(g, out)
 	conn, err := x.depart(g, guest.Encode(r, upstream.Message(out, x.body.inMemory)), httpmsg.IsSafe(out))
 	if err == nil {
-		verdict, err = awaitVerdict(x.ctx, conn, r.MaxWait+2*r.ConnectTimeout+g.Trip)
+		timeout := r.MaxWait + 2*r.ConnectTimeout + g.Trip
+		if !x.mayResend(out) { // giving up would fail it, and the link may only stall
+			timeout = max(timeout, time.Until(x.goal.Deadline))
+		}
+		verdict, err = awaitVerdict(x.ctx, conn, timeout)
 	}
 	if err != nil && x.ctx.Err() == nil {
 		g.Lost(time.Now())
@@ -138,7 +145,7 @@ func (x *outbound) describeGuest(g *homes.Guest, out *http.Request) guest.Reques
 func (x *outbound) depart(g *homes.Guest, message []byte, isSafe bool) (net.Conn, error) {
 	var early upstream.Early
 	if len(message) <= upstream.MaxEarly {
-		early, message = upstream.Early{Bytes: message, Safe: isSafe}, nil
+		early, message = upstream.Early{Bytes: message, Safe: isSafe, AnswerBy: x.goal.Deadline}, nil
 	}
 	g.Depart(time.Now())
 	defer g.Arrived()

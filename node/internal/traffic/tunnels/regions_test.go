@@ -126,7 +126,7 @@ func TestTimeOfASilentCarrier(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 			defer cancel()
 			began := time.Now()
-			_, err := links.DialEarly(ctx, "region:eu", "web", nil, c.more)
+			_, err := links.DialEarly(ctx, "region:eu", "web", dialer.Early{More: c.more})
 			got := fmt.Sprintf("%s, timeout %v, next %s", time.Since(began), errors.Is(err, context.DeadlineExceeded), links.Carrier("region:eu"))
 			if got != c.want {
 				t.Errorf("%s: %s (%v), want %s", c.name, got, err, c.want)
