@@ -85,7 +85,7 @@ func (m *Replicator) chooseNeighboursLocked(now time.Time) (next time.Time) {
 func (m *Replicator) logSizeLocked() {
 	event := m.log.Info().Bool("overlay", m.topology.aboveFanout).Int("pops", m.topology.popCount)
 	if m.topology.aboveFanout {
-		event.Msg("the mesh is above fanout_limit: POPs relay row changes for each other, and edgeproxy status names the limits that are no longer mesh-wide")
+		event.Msg("the mesh is above fanout_limit: POPs relay row changes for each other and lease the slots of hard limits, no action is needed")
 	} else {
 		event.Msg("the mesh is within fanout_limit again, no action is needed")
 	}

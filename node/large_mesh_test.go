@@ -1,26 +1,27 @@
 package node
 
 import (
-	"fmt"
+	"cmp"
+	"math/rand/v2"
 	"net/netip"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
 	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
-// TestLimitsAboveTheFanoutLimit: a POP passes on the ban of another one. A dead POP keeps the mesh large, and status says so.
+// TestLimitsAboveTheFanoutLimit: a POP passes on the ban of another one, and the POPs keep a hard limit together, also without its lender.
 func TestLimitsAboveTheFanoutLimit(t *testing.T) {
 	simulateEmpty(t, 24*time.Hour, memnet.Config{Latency: 50 * time.Millisecond}, func(t *testing.T, m *virtualMesh) {
 		m.env = []string{"EDGEPROXY_FANOUT_LIMIT=2"}
-		first, second, third := m.add(public), m.add(public), m.add(public)
-		for _, p := range m.pops {
-			p.start()
+		for range 3 {
+			m.add(public).start()
 		}
+		first := m.pops[0]
 		routes := api.Routes{"/": {"rate_limit": "1/1h", "ban": "1h"}}
 		_, err := first.SetService(t.Context(), "web", api.ServicePatch{Listen: new(""), HTTP: new("1.1"), Routes: &routes})
 		m.must(err)
@@ -39,19 +40,38 @@ func TestLimitsAboveTheFanoutLimit(t *testing.T) {
 			}
 		}
 
-		third.stop()
-		m.await(settleTimeout, func() error { return second.checkLimitWarning("pop forget", true) })
-		m.await(settleTimeout, func() error { return second.Forget(t.Context(), third.name) })
-		m.await(settleTimeout, func() error { return second.checkLimitWarning("", false) })
+		first.addLimitedBackend()
+		time.Sleep(5 * time.Second) // until the lender is sure
+		lender := checkBurst(t, m.pops)
+		i := slices.IndexFunc(m.pops, func(p *virtualPOP) bool { return p.name == lender })
+		m.pops[i].stop()
+		time.Sleep(15 * time.Second)
+		checkBurst(t, slices.Delete(slices.Clone(m.pops), i, i+1))
 	})
 }
 
-// checkLimitWarning returns an error unless p has, or lacks, a warning about the limits of a large mesh that contains text.
-func (p *virtualPOP) checkLimitWarning(text string, want bool) error {
-	list, _ := p.warnings.List()
-	matches := func(w api.Warning) bool { return w.Help == "limit-not-mesh-wide" && strings.Contains(w.Text, text) }
-	if slices.ContainsFunc(list, matches) != want {
-		return fmt.Errorf("%s has the warnings %v", p.name, list)
+// checkBurst lets the clients of all POPs ask for the limited backend for a second, and returns its lender.
+func checkBurst(t *testing.T, pops []*virtualPOP) (lender string) {
+	t.Helper()
+	backend, _ := pops[0].router.Snapshot().Backend(limitedBackend)
+	query := route.Query{App: backend.App, Waits: true}
+	var served []route.Choice
+	for range time.Second / route.UrgentEvery {
+		for _, p := range pops {
+			for range backend.HardLimit {
+				if c := p.router.Pick(query, nil, time.Now(), rand.Uint64()); c.Backend != nil {
+					served = append(served, c)
+				}
+			}
+			lender = cmp.Or(lender, p.router.Explain(query, time.Now(), 0).Lender)
+		}
+		time.Sleep(route.UrgentEvery)
 	}
-	return nil
+	if int64(len(served)) != backend.HardLimit {
+		t.Errorf("%d POPs serve %d clients with a limit of %d", len(pops), len(served), backend.HardLimit)
+	}
+	for _, c := range served {
+		c.Slot.Release(time.Second)
+	}
+	return lender
 }

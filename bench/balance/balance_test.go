@@ -3,6 +3,7 @@
 package main
 
 import (
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -58,11 +59,18 @@ func TestShortRequests(t *testing.T) {
 }
 
 func TestLargeMesh(t *testing.T) {
-	for name, m := range map[string]mode{"burst at all": atPOP, "burst at 1": withRights} {
+	for name, m := range map[string]mode{"burst at all": atPOP, "burst at 1": withRights, "burst at 5": usual, "fault: lender dies, burst": usual} {
 		c := largeCases[slices.IndexFunc(largeCases, func(c largeCase) bool { return c.name == name })]
 		if r := c.run(40, m, 1); !c.meetsTarget(40, m, r) {
 			t.Errorf("%s, %s: %+v", name, m, r)
 		}
+	}
+	fewSlots := largeCase{limit: 10, offered: 5, length: requestLength}
+	if r := fewSlots.run(12, usual, 1); !fewSlots.meetsTarget(12, usual, r) {
+		t.Errorf("more POPs than slots: %+v", r)
+	}
+	if times := newRateMesh(40).roam(rand.New(rand.NewPCG(1, 9))); times > 1.3 {
+		t.Errorf("a client that goes from POP to POP gets %.1f times the limit", times)
 	}
 	if took := newRateMesh(100).spreadBan(); took > banTarget {
 		t.Errorf("a ban reaches 100 POPs after %v", took)

@@ -8,7 +8,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
-// largeCase describes the clients of one backend in a large mesh.
+// largeCase describes the clients of one app in a large mesh.
 type largeCase struct {
 	name    string
 	limit   int64
@@ -17,6 +17,9 @@ type largeCase struct {
 	offered float64       // connections or requests at a time, if there were no limit
 	length  time.Duration // their mean; below a second they are HTTP requests; 0: the clients stay
 	fault   func(*world)  // happens before the clients come
+
+	// backends is 0 for one backend and one region. Otherwise each site is a region, and the regions get backends in turn.
+	backends int
 }
 
 const requestLength, sessionLength = 50 * time.Millisecond, 5 * time.Second
@@ -38,6 +41,19 @@ var largeCases = []largeCase{
 	{name: "HTTP 50% and burst at all", limit: 30, offered: 15, length: requestLength, burst: 5},
 	{name: "HTTP 50% at all, limit 120", limit: 120, offered: 60, length: requestLength},
 	{name: "HTTP 20% at all, limit 300", limit: 300, offered: 60, length: requestLength},
+	{name: "seed idle", limit: 100, backends: 10, users: 1},
+	{name: "seed quiet HTTP", limit: 100, backends: 10, offered: 0.5, length: requestLength},
+	{name: "seed HTTP 5%", limit: 100, backends: 10, offered: 50, length: requestLength},
+	{name: "seed HTTP 30%", limit: 100, backends: 10, offered: 300, length: requestLength},
+	{name: "seed TCP 30%", limit: 100, backends: 10, offered: 300, length: sessionLength},
+	{name: "seed TCP 80%", limit: 100, backends: 10, offered: 800, length: sessionLength},
+	{name: "seed burst", limit: 100, backends: 10, burst: 40},
+	{name: "origin HTTP 3%", limit: 100, backends: 1, offered: 3, length: requestLength},
+	{name: "origin HTTP 20%", limit: 100, backends: 1, offered: 20, length: requestLength},
+	{name: "origin HTTP 50%", limit: 100, backends: 1, offered: 50, length: requestLength},
+	{name: "fault: lender dies, burst", limit: 30, users: 10, burst: 30, fault: killLender},
+	{name: "fault: lender restarts, burst", limit: 30, users: 10, burst: 30, fault: restartLender},
+	{name: "fault: lender dies, HTTP 20%", limit: 100, backends: 5, offered: 100, length: requestLength, fault: killLenderSoon},
 	{name: "fault: partition, burst", limit: 30, users: 10, burst: 30, fault: func(w *world) { w.overlay.isCut = true }},
 	{name: "fault: delays x2, burst", limit: 30, users: 10, burst: 30, fault: func(w *world) { w.overlay.slowness = 2 }},
 	{name: "fault: delays x4, burst", limit: 30, users: 10, burst: 30, fault: func(w *world) { w.overlay.slowness = 4 }},
@@ -65,23 +81,29 @@ func restartFive(w *world) {
 
 func (c largeCase) isHTTP() bool { return c.length > 0 && c.length < time.Second }
 
-// meetsTarget reports whether the backend's POP or strict limits have kept the limit. A burst must also fill it: in a large
-// mesh, that at a lone POP within a second. The other modes have no target.
+// meetsTarget reports whether the limit has held: exactly at the backend's POP and with strict limits, and otherwise
+// within a fifth. A burst must also fill it: in a large mesh, that at a lone POP within a second. HTTP must not fail at half load.
 func (c largeCase) meetsTarget(pops int, m mode, r largeResult) bool {
+	isExact := m == atPOP || m == withRights
+	isHalfLoad := c.isHTTP() && c.burst == 0 && 2*c.offered <= float64(c.limit)*float64(max(c.backends, 1))
 	switch isPlainBurst := c.burst > 0 && c.offered == 0 && c.fault == nil; {
-	case m != atPOP && m != withRights:
+	case m == raised, !isExact && strings.Contains(c.name, "partition"):
 		return true
 	case isPlainBurst && c.users == 1 && pops > fanoutLimit:
 		return r.peak == 1 && r.longestWait <= time.Second
 	case isPlainBurst && m == atPOP:
 		return r.peak == 1
+	case isExact:
+		return r.peak <= 1
+	case isHalfLoad && r.refused > 0:
+		return false
 	}
-	return r.peak <= 1
+	return r.peak <= 1.2
 }
 
 // isLargeByDefault reports whether a case runs without --large. The others take much longer.
 func isLargeByDefault(name string) bool {
-	isSlow := strings.HasPrefix(name, "HTTP") || strings.HasSuffix(name, string(raised))
+	isSlow := strings.Contains(name, "HTTP") || strings.HasSuffix(name, string(raised))
 	return strings.Contains(name, " 100 ") && !isSlow || strings.HasPrefix(name, rateCase)
 }
 
@@ -90,11 +112,12 @@ var largeSizes = []int{fanoutLimit, fanoutLimit + 1, 100, 1000}
 // playLarge prints the chosen cases, and reports whether they meet their targets. isChosen gets a name such as "burst at all 100 pop".
 func playLarge(isChosen func(string) bool, seed uint64) bool {
 	allMet := true
-	fmt.Printf("\n%-28s %5s %-8s %7s %9s %9s %6s %6s %10s\n", "large mesh", "POPs", "mode", "peak", "refused %", "with room", "p50 ms", "max ms", "messages/s")
+	fmt.Printf("\n%-30s %5s %-8s %7s %9s %9s %8s %6s %6s %10s %9s\n", "large mesh", "POPs", "mode", "peak", "refused %", "with room",
+		"waited %", "p50 ms", "max ms", "messages/s", "at lender")
 	for _, pops := range largeSizes {
 		for _, c := range largeCases {
-			for _, m := range []mode{byReports, atPOP, withRights, raised} {
-				if isChosen(fmt.Sprint(c.name, " ", pops, " ", m)) && !(m == atPOP && c.isHTTP()) {
+			for _, m := range []mode{usual, atPOP, withRights, raised} {
+				if isChosen(fmt.Sprint(c.name, " ", pops, " ", m)) && !(m == atPOP && (c.isHTTP() || c.backends > 0)) {
 					allMet = c.play(pops, m, seed) && allMet
 				}
 			}
@@ -106,7 +129,7 @@ func playLarge(isChosen func(string) bool, seed uint64) bool {
 func (c largeCase) play(pops int, m mode, seed uint64) (met bool) {
 	r := c.run(pops, m, seed)
 	met = c.meetsTarget(pops, m, r)
-	fmt.Printf("%-28s %5d %-8s %7.2f %9.1f %9.1f %6d %6d %10.0f  %s\n", c.name, pops, m, r.peak, 100*r.refused, 100*r.refusedWithRoom,
-		r.medianWait.Milliseconds(), r.longestWait.Milliseconds(), r.messages, verdict(met))
+	fmt.Printf("%-30s %5d %-8s %7.2f %9.1f %9.1f %8.2f %6d %6d %10.0f %9.0f  %s\n", c.name, pops, m, r.peak, 100*r.refused, 100*r.refusedWithRoom,
+		100*r.waited, r.medianWait.Milliseconds(), r.longestWait.Milliseconds(), r.messages, r.atLender, verdict(met))
 	return met
 }

@@ -24,15 +24,24 @@ var simulatedLimit = ratelimit.Limit{Route: "/", Requests: 20, Period: time.Hour
 // neighbours; a real POP also has some that were opened on demand.
 type rateMesh struct {
 	clock
-	network overlayModel
-	tables  []*ratelimit.Table
-	links   [][]int
+	network  overlayModel
+	tables   []*ratelimit.Table
+	links    [][]int
+	messages int // that POPs have received
 }
 
 func newRateMesh(pops int) *rateMesh {
 	m := &rateMesh{clock: clock{now: start}, network: overlayModel{slowness: 1, isLarge: pops > fanoutLimit}, links: make([][]int, pops)}
+	var names, counters []string
+	for i := range pops {
+		names = append(names, popName(i))
+	}
+	if m.network.isLarge {
+		counters = ratelimit.Counters(names)
+	}
 	for i := range pops {
 		m.tables = append(m.tables, ratelimit.NewTable(start))
+		m.tables[i].SetCounters(names[i], counters)
 		m.tables[i].SetMesh(pops, 0)
 		for _, j := range m.neighbours(i) {
 			if !slices.Contains(m.links[i], j) {
@@ -78,7 +87,12 @@ func (m *rateMesh) step() {
 func (m *rateMesh) send(from int, reports []ratelimit.Report) {
 	for _, r := range reports {
 		known := map[ratelimit.SiteLimit]bool{{Limit: simulatedLimit}: true}
-		for _, to := range m.links[from] {
+		receivers := m.links[from]
+		if r.Counter != "" {
+			receivers = []int{popIndex(r.Counter)}
+		}
+		m.messages += len(receivers)
+		for _, to := range receivers {
 			m.after(m.network.delay(from, to), func() { m.tables[to].Merge(r, known, m.now) })
 		}
 	}
@@ -119,14 +133,16 @@ func (m *rateMesh) spreadBan() time.Duration {
 	return m.now.Sub(start)
 }
 
-// playRates prints how far a client gets that goes from POP to POP, and reports whether its ban spreads in time.
+// playRates prints how far a client gets that goes from POP to POP, and the messages that it causes at each POP. It reports whether its ban spreads in time.
 func playRates(isChosen func(string) bool, seed uint64) bool {
 	allMet := true
-	fmt.Printf("\n%-28s %5s %16s %22s\n", "rate limit", "POPs", "times the limit", "ban everywhere, ms")
+	fmt.Printf("\n%-28s %5s %16s %22s %10s %10s\n", "rate limit", "POPs", "times the limit", "ban everywhere, ms", "messages", "neighbours")
 	for _, pops := range largeSizes {
 		if isChosen(fmt.Sprint(rateCase, " ", pops)) {
-			times, took := newRateMesh(pops).roam(rand.New(rand.NewPCG(seed, 9))), newRateMesh(pops).spreadBan()
-			fmt.Printf("%-28s %5d %16.1f %22d  %s\n", rateCase, pops, times, took.Milliseconds(), verdict(took <= banTarget))
+			m := newRateMesh(pops)
+			times, took := m.roam(rand.New(rand.NewPCG(seed, 9))), newRateMesh(pops).spreadBan()
+			messages, neighbours := float64(m.messages)/float64(pops), float64(len(slices.Concat(m.links...)))/float64(pops)
+			fmt.Printf("%-28s %5d %16.1f %22d %10.0f %10.1f  %s\n", rateCase, pops, times, took.Milliseconds(), messages, neighbours, verdict(took <= banTarget))
 			allMet = allMet && took <= banTarget
 		}
 	}

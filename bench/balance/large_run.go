@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/linkslots"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -20,7 +21,8 @@ type largeResult struct {
 	peak                     float64 // as a multiple of the limit
 	refused, refusedWithRoom float64 // shares of the clients
 	medianWait, longestWait  time.Duration
-	messages                 float64 // that a POP gets in a second
+	waited                   float64 // share of the clients
+	messages, atLender       float64 // that a POP gets in a second, and the busiest lender about leases
 }
 
 // largeRun brings the clients of a case to a mesh, and counts how they fare.
@@ -50,8 +52,8 @@ func (c largeCase) run(pops int, m mode, seed uint64) largeResult {
 	if pops > maxLearners {
 		o.learners = users + 1
 	}
-	w := newWorld(scenario{pops: pops, backends: 1, oneRegion: true, hardLimit: c.limit, strict: m == withRights, overlay: o}, seed)
-	if w.pass(5 * time.Second); c.fault != nil {
+	w := newWorld(scenario{pops: pops, backends: max(c.backends, 1), oneRegion: c.backends == 0, hardLimit: c.limit, strict: m == withRights, overlay: o}, seed)
+	if w.pass(7 * time.Second); c.fault != nil {
 		c.fault(w)
 	}
 	r, window := &largeRun{world: w, isHTTP: c.isHTTP()}, 3*time.Second
@@ -61,6 +63,9 @@ func (c largeCase) run(pops int, m mode, seed uint64) largeResult {
 		r.offer(c, users, warmUp)
 	}
 	o.messages, r.mostConnections = 0, 0
+	for _, p := range w.pops {
+		p.leasing.received = 0
+	}
 	for _, p := range w.pops[:users] {
 		for range c.burst {
 			w.after(w.randomUpTo(burstSpread), func() { r.arrive(p, cmp.Or(c.length, time.Hour)) })
@@ -68,10 +73,11 @@ func (c largeCase) run(pops int, m mode, seed uint64) largeResult {
 	}
 	r.offer(c, users, window)
 	messages := float64(o.messages) / float64(pops) / window.Seconds()
+	atLender := float64(w.busiestLender().leasing.received) / window.Seconds()
 	for len(r.waits)+r.turnedAway < r.clients {
 		w.advance(tick)
 	}
-	return r.summary(messages)
+	return r.summary(messages, atLender)
 }
 
 // offer lets time pass while the steady clients of a case come to the first POPs.
@@ -85,6 +91,9 @@ func (r *largeRun) offer(c largeCase, users int, d time.Duration) {
 }
 
 func (r *largeRun) arrive(p *pop, length time.Duration) {
+	if p.dead {
+		return
+	}
 	v := &visitor{pop: p, query: route.Query{Client: r.clientAddr(), Waits: true, IsTCP: !r.isHTTP}, arrived: r.now, length: length}
 	if r.counts(v) {
 		r.clients++
@@ -96,6 +105,12 @@ func (r *largeRun) counts(v *visitor) bool { return !v.arrived.Before(r.countFro
 
 // search stands for package search.
 func (r *largeRun) search(v *visitor) {
+	if v.pop.dead && r.counts(v) {
+		r.clients-- // no rule for limits can help it
+	}
+	if v.pop.dead {
+		return
+	}
 	choice, waited := v.pop.router.Pick(v.query, nil, r.now, r.rng.Uint64()), r.now.Sub(v.arrived)
 	waitsForRight, waitsInQueue := choice.Lacks != "" && waited < choice.MaxWait(), r.isHTTP && waited < queueWait
 	mayWait := waitsForRight || waitsInQueue
@@ -167,17 +182,20 @@ func (r *largeRun) turnAway(v *visitor) {
 	if !r.counts(v) {
 		return
 	}
-	if r.turnedAway++; r.load[r.rows[0].ID]+r.onTheirWay < r.hardLimit {
+	r.turnedAway++
+	if slices.ContainsFunc(r.rows, func(b mesh.Backend) bool { return r.load[b.ID]+r.onTheirWay < r.hardLimit }) {
 		r.turnedAwayWithRoom++
 	}
 }
 
-func (r *largeRun) summary(messages float64) largeResult {
+func (r *largeRun) summary(messages, atLender float64) largeResult {
 	share := func(n int) float64 { return float64(n) / float64(max(r.clients, 1)) }
-	res := largeResult{peak: float64(r.mostConnections) / float64(r.hardLimit), messages: messages,
+	res := largeResult{peak: float64(r.mostConnections) / float64(r.hardLimit), messages: messages, atLender: atLender,
 		refused: share(r.turnedAway), refusedWithRoom: share(r.turnedAwayWithRoom)}
 	if slices.Sort(r.waits); len(r.waits) > 0 {
 		res.medianWait, res.longestWait = r.waits[len(r.waits)/2], r.waits[len(r.waits)-1]
+		atOnce, _ := slices.BinarySearch(r.waits, 1)
+		res.waited = share(len(r.waits) - atOnce)
 	}
 	return res
 }

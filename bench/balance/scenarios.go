@@ -31,6 +31,8 @@ func (sc scenario) regionCount() int {
 	switch {
 	case sc.oneRegion:
 		return 1
+	case sc.overlay != nil:
+		return ringSites
 	case sc.backends < 15:
 		return 3
 	}

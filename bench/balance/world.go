@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
@@ -49,6 +50,7 @@ type pop struct {
 	reporter    *route.Reporter
 	strict      *rightsState // nil: limits are not strict
 	heartbeats  heartbeats
+	leasing     leaseLoop
 }
 
 type connection struct {
@@ -100,7 +102,7 @@ func newWorld(sc scenario, seed uint64) *world {
 			b.Weight, b.SoftLimit = []int64{1, 2, 4}[i/n%3], []int64{50, 100, 200}[i/n/3%3]
 			b.HardLimit = 2 * b.SoftLimit
 		}
-		if sc.oneRegion {
+		if sc.oneRegion || sc.overlay != nil {
 			b.HardLimit = sc.hardLimit
 		}
 		w.rows = append(w.rows, b)
@@ -117,11 +119,19 @@ func newWorld(sc scenario, seed uint64) *world {
 			w.after(time.Duration(w.rng.Float64()*float64(sc.staleness/2)), func() { w.report(p) })
 		}
 	}
+	if sc.overlay != nil {
+		w.startLeases()
+	}
 	w.scheduleFailures()
 	return w
 }
 
 func popName(i int) string { return fmt.Sprintf("p%02d", i) }
+
+func popIndex(name string) int {
+	i, _ := strconv.Atoi(name[1:]) // popName has made it
+	return i
+}
 
 // scheduleFailures schedules the deaths in the scenario, and the returns after them.
 func (w *world) scheduleFailures() {

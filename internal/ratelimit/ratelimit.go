@@ -7,7 +7,8 @@
 //
 // Each client has a bucket for each limit. It holds Limit.Requests, and refills evenly over Limit.Period (GCRA).
 // The requests that other POPs have admitted are taken from it too, so it can go into debt (report.go). A client
-// that keeps trying is banned (bans.go). In a large mesh, POPs pass bans on (relay.go).
+// that keeps trying is banned (bans.go). In a large mesh, POPs pass bans on (relay.go), and a few count for
+// all (counters.go).
 //
 // A POP decides alone and at once. Memory is bounded: a new client replaces one whose bucket is nearly full, so a
 // flood of addresses gets no client refused. The package has no clock and does no I/O.
@@ -83,6 +84,8 @@ type Table struct {
 	mu          sync.Mutex
 	prefix      [2]int        // the bits of an IPv4 and an IPv6 address that make a client
 	pops        int           // that count together, with this one
+	self        string        // name of this POP
+	counters    []string      // see Counters; empty in a small mesh
 	meshOffset  time.Duration // from the callers' clock to mesh time
 	limits      map[SiteLimit]*limitState
 	buckets     map[key]bucket
@@ -106,17 +109,24 @@ type key struct {
 
 type bucket struct {
 	fullAt     time.Duration // since Table.start
+	announced  meshMillis    // the latest fullAt that this POP has sent to its neighbours
 	unreported int32         // requests that this POP has admitted
 	turns      int32         // refused requests minus the admitted ones after them
 	excess     int32         // the same, without the refusals with NoBan
 	refused    bool          // a POP has refused the client since the bucket was last full
 }
 
+// forgive takes admitted requests off the refused ones.
+func (b *bucket) forgive(admitted int32) {
+	b.turns, b.excess = max(b.turns-admitted, 0), max(b.excess-admitted, 0)
+}
+
 // NewTable returns an empty table. now must not be after any time that is passed later.
 func NewTable(now time.Time) *Table {
 	return &Table{start: now, due: make(chan struct{}, 1), prefix: [2]int{32, 64}, pops: 1, limits: map[SiteLimit]*limitState{},
 		buckets: map[key]bucket{}, toReport: map[key]struct{}{}, bans: map[key]meshMillis{}, lifts: map[netip.Prefix]meshMillis{},
-		relayDue: make(chan struct{}, 1), relay: relayQueue{bans: map[key]struct{}{}, lifts: map[netip.Prefix]meshMillis{}}}
+		relayDue: make(chan struct{}, 1),
+		relay:    relayQueue{buckets: map[key]meshMillis{}, bans: map[key]struct{}{}, lifts: map[netip.Prefix]meshMillis{}}}
 }
 
 // SetPrefix sets how many bits of an address make a client. 0 keeps a value.
@@ -184,7 +194,7 @@ func (t *Table) takeLocked(k key, noBan bool, now time.Time) time.Duration {
 	var hasNews bool
 	if wait == 0 {
 		b.fullAt, b.unreported = b.fullAt+limit.interval(), b.unreported+1
-		b.turns, b.excess = max(b.turns-1, 0), max(b.excess-1, 0)
+		b.forgive(1)
 		hasNews = int(b.unreported) >= limit.Requests/(4*t.pops) // so those of all POPs stay below a quarter of the limit
 	} else {
 		hasNews, b.refused, b.turns = !b.refused, true, min(b.turns+1, int32(limit.Requests))

@@ -17,6 +17,8 @@ const (
 type Report struct {
 	Limits []LimitReport               `json:"limits,omitempty"`
 	Lifts  map[netip.Prefix]meshMillis `json:"lifts,omitempty"`
+
+	Counter string `json:"-"` // the only POP that gets it; "": all that have a stream with this one
 }
 
 // LimitReport is the part of a report about one limit.
@@ -24,14 +26,17 @@ type LimitReport struct {
 	SiteLimit
 	Admitted map[netip.Addr]int32      `json:"admitted,omitempty"` // requests since the client was last reported
 	Refused  []netip.Addr              `json:"refused,omitempty"`
-	Bans     map[netip.Addr]meshMillis `json:"bans,omitempty"` // their start
+	Bans     map[netip.Addr]meshMillis `json:"bans,omitempty"`    // their start
+	FullAt   map[netip.Addr]meshMillis `json:"full_at,omitempty"` // of the buckets that a counter has announced
 }
 
 // of returns the part for a limit, and adds it if needed.
 func (r *Report) of(limit *limitState) *LimitReport {
 	i := slices.IndexFunc(r.Limits, func(l LimitReport) bool { return l.SiteLimit == limit.SiteLimit })
 	if i < 0 {
-		i, r.Limits = len(r.Limits), append(r.Limits, LimitReport{SiteLimit: limit.SiteLimit, Admitted: map[netip.Addr]int32{}, Bans: map[netip.Addr]meshMillis{}})
+		i = len(r.Limits)
+		r.Limits = append(r.Limits, LimitReport{SiteLimit: limit.SiteLimit, Admitted: map[netip.Addr]int32{},
+			Bans: map[netip.Addr]meshMillis{}, FullAt: map[netip.Addr]meshMillis{}})
 	}
 	return &r.Limits[i]
 }
@@ -54,8 +59,11 @@ func (t *Table) News(now time.Time) []Report {
 	defer t.mu.Unlock()
 	reports := t.banReportsLocked(t.newBans, now)
 	t.newBans = nil
-	var r Report
+	byCounter := map[string]*Report{}
 	for _, k := range t.takeHeaviestLocked() {
+		counter := t.counterLocked(k.client)
+		r := cmp.Or(byCounter[counter], &Report{Counter: counter})
+		byCounter[counter] = r
 		b, interval := t.buckets[k], k.limit.interval()
 		owed := (b.fullAt - now.Sub(t.start) + interval - 1) / interval // the others have come back meanwhile
 		if n := min(time.Duration(b.unreported), owed); n > 0 {
@@ -67,9 +75,14 @@ func (t *Table) News(now time.Time) []Report {
 			l := r.of(k.limit)
 			l.Refused = append(l.Refused, k.client)
 		}
+		if counter == t.self {
+			t.announceLocked(k, now)
+		}
 	}
-	if r.Limits != nil {
-		reports = append(reports, r)
+	for counter, r := range byCounter {
+		if isForSelf := counter != "" && counter == t.self; r.Limits != nil && !isForSelf {
+			reports = append(reports, *r)
+		}
 	}
 	return reports
 }
@@ -123,8 +136,14 @@ func (t *Table) mergeLocked(limit *limitState, r LimitReport, now time.Time) {
 		if k := (key{limit, t.clientLocked(client).Addr()}); client.IsValid() && n > 0 {
 			b := t.bucketLocked(k, now)
 			b.fullAt = min(b.fullAt+time.Duration(min(int(n), 2*limit.Requests))*limit.interval(), deepest)
-			b.turns, b.excess = max(b.turns-n, 0), max(b.excess-n, 0)
+			b.forgive(n)
 			t.buckets[k] = b
+			t.announceLocked(k, now)
+		}
+	}
+	for client, fullAt := range r.FullAt {
+		if client.IsValid() {
+			t.mergeAnnouncedLocked(key{limit, t.clientLocked(client).Addr()}, fullAt, deepest, now)
 		}
 	}
 	for _, client := range r.Refused {

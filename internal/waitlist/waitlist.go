@@ -78,11 +78,15 @@ func (l *List) Length(app string) (n int) {
 	return n
 }
 
-// Serve calls Queue.Serve for each queue, if nudges are allowed. Otherwise each request finds its slot by polling.
+// Serve is ServeNow if nudges are allowed. Otherwise each request finds its slot by polling.
 func (l *List) Serve() {
-	if !l.takesNudges.Load() {
-		return
+	if l.takesNudges.Load() {
+		l.ServeNow()
 	}
+}
+
+// ServeNow calls Queue.Serve for each queue.
+func (l *List) ServeNow() {
 	l.mu.Lock()
 	queues := slices.Collect(maps.Keys(l.apps))
 	l.mu.Unlock()

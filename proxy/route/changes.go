@@ -15,6 +15,8 @@ type change struct {
 	small  bool
 	urgent bool
 	large  bool // for the backend's present load, so that another backend may be the best now
+
+	isLeased bool // so the count moves no share
 }
 
 // changesLocked returns the backends whose connection count differs from the reported one.
@@ -40,8 +42,9 @@ func (r *reports) changesLocked(rep *Reporter, d *division, now time.Time) (chan
 		if hasRivals {
 			measure = min(softLimit, load)
 		}
+		target := table.target(s.ID)
 		changes = append(changes, change{
-			id: s.ID, n: n, share: delta / softLimit,
+			id: s.ID, n: n, share: delta / softLimit, isLeased: target != nil && target.isLeased(),
 			small:  delta < max(1, minShare*measure) && now.Sub(last.at) < reportSmallAfter,
 			large:  mayBeEarly && hasRivals && 2*delta >= load && r.estimate.rateAt(s) < maxEarlyRate,
 			urgent: delta*pops > reportUrgent*max(1, room+delta),
@@ -71,7 +74,7 @@ func (r *reports) prunedChangesLocked(rep *Reporter) (changes []change) {
 func (rep *Reporter) selectChangesLocked(changes []change, d *division, due, exchange bool) (needed, optional []change) {
 	for _, c := range changes {
 		isClaimed := d.claimed[c.id] || rep.claims[c.id] > 0
-		isNearDividedLimit := len(d.peers) > 0 && c.urgent
+		isNearDividedLimit := len(d.peers) > 0 && c.urgent && !c.isLeased
 		answersClaim := isClaimed && (due || exchange)
 		movesShares := isNearDividedLimit || answersClaim
 		switch {

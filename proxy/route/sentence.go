@@ -9,7 +9,7 @@ import (
 
 // Sentence returns the decision in words.
 func (e *Explanation) Sentence() string {
-	text := strings.TrimSpace(e.decision()+" "+e.Travel) + " " + e.Split
+	text := strings.TrimSpace(e.decision()+e.leaseSentence()+" "+e.Travel) + " " + e.Split
 	if e.Answer != "" {
 		text = "The POP answers with " + e.Answer + "."
 	}

@@ -7,10 +7,11 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
 )
 
-// AwaitCounts makes clients of backends with a hard limit wait until the other POPs have reported their connections.
-// A successor calls it before it accepts clients. It does nothing in a large mesh or with strict limits, where POPs divide no limits.
-func (r *Replication) AwaitCounts() {
-	if r.isFullMesh() && !r.cfg.Settings.StrictLimits {
+// AwaitCounts makes clients of backends with a hard limit wait until this POP knows its part. Call it before clients are
+// accepted. In a large mesh they wait for leases. In a small one, those of a successor wait for the reports of the other POPs.
+func (r *Replication) AwaitCounts(isSuccessor bool) {
+	r.load.followSize(r)
+	if isSuccessor && r.isFullMesh() && !r.cfg.Settings.StrictLimits {
 		r.db.Router.Waitlist().Unheard.Await(r.Peers(), time.Now())
 	}
 }

@@ -22,7 +22,7 @@ func affinityQueues(v *view) (all []api.Warning) {
 	return all
 }
 
-// keysNotMeshWide returns one warning for the services whose affinity keys a large mesh does not share with all POPs.
+// keysNotMeshWide returns one warning for the services whose affinity keys a large mesh with POPs of 1.1 does not share.
 func keysNotMeshWide(v *view) []api.Warning {
 	var apps []string
 	for i := range v.snap.Services {
@@ -30,11 +30,11 @@ func keysNotMeshWide(v *view) []api.Warning {
 			apps = append(apps, s.App)
 		}
 	}
-	if len(apps) == 0 || v.Size.Excess() == 0 {
+	cause := olderInLargeMesh(v)
+	if len(apps) == 0 || cause == "" {
 		return nil
 	}
-	const text = "the mesh has %d POPs, more than fanout_limit (%d), so the affinity keys of %s are shared only within a region of at most that size; %s"
-	return []api.Warning{{Text: fmt.Sprintf(text, v.Size.POPs, v.Size.FanoutLimit, Names(apps), shrinkRemedy(v))}}
+	return []api.Warning{{Text: "the affinity keys of " + Names(apps) + " are shared only within small regions" + cause}}
 }
 
 func hasNoTTL(s *mesh.Service) bool { return s.AffinityTTL != nil && *s.AffinityTTL == 0 }

@@ -1,13 +1,15 @@
 package warnings
 
 import (
+	"strconv"
 	"strings"
 	"testing"
 
+	"github.com/edgeproxy/edgeproxy/internal/protocol"
 	"github.com/edgeproxy/edgeproxy/node/internal/replica/replication"
 )
 
-func TestLimitsOfALargeMesh(t *testing.T) {
+func TestLimitsOfALargeMeshWithAnOlderPOP(t *testing.T) {
 	limited := func(p *fakePOP) { p.addBackend("db-1", "db", "hard_limit", int64(30)) }
 	atPOP := func(p *fakePOP) {
 		p.addBackend("db-2", "db", "hard_limit", int64(30))
@@ -20,7 +22,7 @@ func TestLimitsOfALargeMesh(t *testing.T) {
 	small := func(p *fakePOP) { p.facts.Size.POPs-- }
 	strict := func(p *fakePOP) { p.facts.StrictLimits = true }
 	dead := func(p *fakePOP) { p.third.Alive, p.third.Failed = false, true }
-	larger := func(p *fakePOP) { p.facts.Size.POPs++ }
+	upgraded := func(p *fakePOP) { p.third.Tags[protocol.Tag] = strconv.Itoa(protocol.Current) }
 	type steps = []func(*fakePOP)
 	for name, c := range map[string]struct {
 		steps     steps
@@ -31,14 +33,15 @@ func TestLimitsOfALargeMesh(t *testing.T) {
 		"small mesh":            {steps{limited, rate, small}, "", ""},
 		"strict":                {steps{limited, strict}, "", ""},
 		"TCP at its POP":        {steps{atPOP}, "", ""},
-		"TCP without a POP":     {steps{limited, atPOP}, "limit of db; raise fanout_limit on all POPs, or turn strict_limits on at all POPs, or give", "forget"},
-		"HTTP at its POP":       {steps{atPOP, http}, "strict_limits", "--pop"},
-		"rate limit":            {steps{rate, strict}, "rate limits of web; raise fanout_limit", "strict_limits"},
-		"dead POP is the cause": {steps{limited, dead}, `(za), so run "edgeproxy pop forget"`, "rate limits"},
-		"dead POP is not":       {steps{limited, dead, larger}, "has 4 POPs", "forget"},
+		"all are upgraded":      {steps{limited, rate, upgraded}, "", ""},
+		"the older POP is dead": {steps{limited, rate, dead}, "", ""},
+		"TCP without a POP":     {steps{limited, atPOP}, "limit of db, because the mesh has 3 POPs", "rate limits"},
+		"HTTP at its POP":       {steps{atPOP, http}, "upgrade za", "rate limits"},
+		"rate limit":            {steps{rate, strict}, "rate limits of web", "hard limit"},
 	} {
 		us, _ := twoPOPs()
 		us.facts.Size = replication.Size{POPs: 3, FanoutLimit: 2}
+		us.third.Tags[protocol.Tag] = "5" // 1.1
 		for _, step := range c.steps {
 			step(us)
 		}

@@ -3,6 +3,7 @@ package bindings_test
 import (
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
+	"github.com/edgeproxy/edgeproxy/internal/protocol"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
@@ -21,7 +23,8 @@ import (
 type network struct {
 	t           *testing.T
 	rows        *mesh.Snapshot
-	fanoutLimit int
+	fanoutLimit int // above it, POPs that were started one after the other are neighbours
+	protocol    int
 
 	mu       sync.Mutex
 	pops     []*pop
@@ -42,7 +45,7 @@ type pop struct {
 
 func newNetwork(t *testing.T, affinityKey string, fanoutLimit int) *network {
 	rows := &mesh.Snapshot{Services: []mesh.Service{{App: "web", AffinityKey: affinityKey}}}
-	return &network{t: t, rows: rows, fanoutLimit: fanoutLimit, received: map[string]int{}}
+	return &network{t: t, rows: rows, fanoutLimit: fanoutLimit, protocol: protocol.Current, received: map[string]int{}}
 }
 
 func (n *network) Snapshot() *mesh.Snapshot { return n.rows }
@@ -72,10 +75,11 @@ func (n *network) change(apply func()) {
 func (p *pop) POPs() *poplist.List {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	list := &poplist.List{Self: poplist.POP{Name: p.name, Region: geo.Region(p.name[:2])}}
+	list := &poplist.List{Self: poplist.POP{Name: p.name, Region: geo.Region(p.name[:2])}, IsLarge: len(p.pops) > p.fanoutLimit}
+	tags := map[string]string{protocol.Tag: strconv.Itoa(p.protocol)}
 	for _, other := range p.pops {
 		if other != p {
-			list.Peers = append(list.Peers, poplist.POP{Name: other.name, Region: geo.Region(other.name[:2]), Alive: !other.seemsDead})
+			list.Peers = append(list.Peers, poplist.POP{Name: other.name, Region: geo.Region(other.name[:2]), Alive: !other.seemsDead, Tags: tags})
 		}
 	}
 	slices.SortFunc(list.Peers, func(a, b poplist.POP) int { return strings.Compare(a.Name, b.Name) })
@@ -87,9 +91,11 @@ func (p *pop) paths() map[string]poplist.Path {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	paths := map[string]poplist.Path{}
-	for _, other := range p.pops {
+	for i, other := range p.pops {
 		if !p.since.IsZero() && !other.since.IsZero() {
-			paths[other.name] = poplist.Path{Since: slices.MaxFunc([]time.Time{p.since, other.since}, time.Time.Compare), Streams: p.replaced + other.replaced}
+			steps := (i - slices.Index(p.pops, p) + len(p.pops)) % len(p.pops)
+			paths[other.name] = poplist.Path{Since: slices.MaxFunc([]time.Time{p.since, other.since}, time.Time.Compare), Streams: p.replaced + other.replaced,
+				IsNeighbour: len(p.pops) > p.fanoutLimit && (steps == 1 || steps == len(p.pops)-1)}
 		}
 	}
 	return paths
@@ -232,9 +238,49 @@ func TestUpgradedPOPDoesNotWaitForATable(t *testing.T) {
 	})
 }
 
-func TestKeysStayInTheirRegionInALargeMesh(t *testing.T) {
+func TestKeysAreFloodedInALargeMesh(t *testing.T) {
 	virtualtime.Test(t, func(t *testing.T) {
 		n := newNetwork(t, "address", 2)
+		for i := range 8 {
+			n.start(fmt.Sprint("eu", i)).AwaitsTable()
+			time.Sleep(2 * time.Second)
+		}
+		first, opposite := n.pops[0], n.pops[4]
+		expect := func(key int, backend string) {
+			t.Helper()
+			time.Sleep(3 * time.Second)
+			for _, p := range n.pops {
+				if got := p.table.Get(room(key), time.Now()); got != backend {
+					t.Errorf("%s has room %d at %q, want %s", p.name, key, got, backend)
+				}
+			}
+		}
+		first.table.Bind(room(0), "", "web-1", time.Now())
+		opposite.table.Bind(room(0), "", "web-2", time.Now().Add(time.Millisecond))
+		expect(0, "web-1")
+
+		opposite.setStreams(time.Time{})
+		opposite.table.Bind(room(1), "", "web-2", time.Now())
+		time.Sleep(5 * time.Second)
+		opposite.setStreams(time.Now())
+		expect(1, "web-2")
+
+		for range 12 { // two TTLs
+			time.Sleep(10 * time.Minute)
+			first.table.Use(room(0), time.Now())
+		}
+		expect(0, "web-1")
+		before := n.messagesAt(opposite.name)
+		if time.Sleep(time.Minute); n.messagesAt(opposite.name) != before {
+			t.Error("bindings circle")
+		}
+	})
+}
+
+func TestKeysStayInTheirRegionInALargeMeshWithOlderPOPs(t *testing.T) {
+	virtualtime.Test(t, func(t *testing.T) {
+		n := newNetwork(t, "address", 2)
+		n.protocol = protocol.Oldest
 		eu1, eu2, us1, us2, _ := n.start("eu1"), n.start("eu2"), n.start("us1"), n.start("us2"), n.start("us3")
 		eu1.table.Bind(room(0), "", "web-1", time.Now())
 		us1.table.Bind(room(1), "", "web-1", time.Now())

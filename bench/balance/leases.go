@@ -1,0 +1,67 @@
+package main
+
+import (
+	"slices"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/leases"
+)
+
+// leaseLoop is the state of one POP's exchange of leases.
+type leaseLoop struct {
+	next     time.Time // of the next call, unless it is woken
+	received int       // messages
+}
+
+// startLeases stands for the loops of package replication. The membership never notices a dead POP.
+func (w *world) startLeases() {
+	for _, p := range w.pops {
+		w.overlay.lenders = append(w.overlay.lenders, leases.Candidate{Name: p.name, Region: string(p.region)})
+		p.leasing.next = start.Add(w.randomUpTo(time.Second))
+	}
+	w.after(time.Second, w.exchangeLeases)
+}
+
+func (w *world) exchangeLeases() {
+	w.after(tick, w.exchangeLeases)
+	for _, p := range w.pops {
+		if p.dead || !p.isLeaseDue(w.now) {
+			continue
+		}
+		var messages []leases.Outgoing
+		messages, p.leasing.next = p.router.RenewLeases(p.incarnation, w.overlay.lenders, w.now)
+		for _, m := range messages {
+			w.sendLeases(p, m)
+		}
+	}
+}
+
+func (p *pop) isLeaseDue(now time.Time) bool {
+	select {
+	case <-p.router.LeasesDue():
+		return true
+	default:
+		return !p.leasing.next.IsZero() && !now.Before(p.leasing.next)
+	}
+}
+
+func (w *world) sendLeases(from *pop, m leases.Outgoing) {
+	o, to := w.overlay, w.pops[popIndex(m.To)]
+	w.after(o.delay(from.index, to.index), func() {
+		if !to.dead && !o.separates(from.index, to.index) {
+			o.messages++
+			to.leasing.received++
+			to.router.ReceiveLeases(from.name, m.Message, w.now)
+		}
+	})
+}
+
+func (w *world) busiestLender() *pop {
+	return slices.MaxFunc(w.pops, func(a, b *pop) int { return a.leasing.received - b.leasing.received })
+}
+
+func killLender(w *world)    { w.busiestLender().dead = true }
+func restartLender(w *world) { w.startPOP(w.busiestLender()) }
+
+// killLenderSoon lets the lender die when the steady clients are counted.
+func killLenderSoon(w *world) { w.after(3500*time.Millisecond, func() { killLender(w) }) }

@@ -1,0 +1,284 @@
+package route
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/leases"
+)
+
+// A POP that does not divide a hard limit with all others gets its ceiling from a lender. Package leases does the
+// lending, and this file connects it with picks and reports.
+
+const (
+	// maxLikely is the number of backends at which an idle POP keeps a reserve.
+	maxLikely = 64
+	// minLeasingPOPs is the size from which even a full mesh leases the slots of an app that has fewer slots than POPs.
+	// Claims outlast short requests, so most of those slots would be idle while requests fail.
+	minLeasingPOPs = 8
+	// manySlots is Target.appSlots of an app whose limits a full mesh always divides.
+	manySlots = math.MaxInt32 - 1
+	// allApps is leasing.below in a mesh that divides no limit.
+	allApps = math.MaxInt32
+)
+
+// leasing says which limits leases keep. Picks read it.
+type leasing struct {
+	below     atomic.Int64 // those of the apps with fewer slots; 0 for none
+	isRetired atomic.Bool  // see Router.Retire
+	exchange  *leases.Exchange
+}
+
+// setBelow changes which limits leases keep.
+func (l *leasing) setBelow(slots int64) {
+	if l.below.Swap(slots) != slots && l.exchange != nil {
+		l.exchange.Wake()
+	}
+}
+
+// wake makes the leases follow a change of the backends or the POPs.
+func (l *leasing) wake() {
+	if l.below.Load() > 0 {
+		l.exchange.Wake()
+	}
+}
+
+// leasedBelow returns the value of leasing.below for this division.
+func (d *division) leasedBelow() int64 {
+	switch pops := int64(len(d.peers) + 1); {
+	case !d.divides:
+		return allApps
+	case pops >= minLeasingPOPs:
+		return pops
+	}
+	return 0
+}
+
+// countSlots returns Target.appSlots for each entry of layout.appRegions. It reads only rows, so that all POPs agree.
+// Guests need divided limits, so an app that takes them counts as having many slots.
+func (t *Table) countSlots() []int32 {
+	l := t.layout
+	inRegion := make([]int64, len(l.appRegions))
+	for i := range t.Snapshot.Backends {
+		if b := &t.Snapshot.Backends[i]; b.HardLimit > 0 && b.Routable() {
+			inRegion[l.appRegionOf[i]] += min(b.HardLimit, manySlots)
+		}
+	}
+	byApp := map[string]int64{}
+	for i, n := range inRegion {
+		if n > 0 {
+			byApp[l.appRegions[i].App] += n
+		}
+	}
+	for _, app := range t.regional {
+		byApp[app] = manySlots
+	}
+	slots := make([]int32, len(l.appRegions))
+	for i, home := range l.appRegions {
+		slots[i] = int32(min(byApp[home.App], manySlots))
+	}
+	return slots
+}
+
+// isLeased reports whether this POP gets its slots at the target from a lender.
+func (t *Target) isLeased() bool {
+	return t.hardLimit > 0 && int64(t.appSlots) < t.Slot.used.leasing.below.Load() && !t.isCountedAtPOP && !t.strict
+}
+
+// isLeased reports whether this POP gets the slots of an app from a lender.
+func (t *Table) isLeased(app string) bool { return t.hasTarget(app, (*Target).isLeased) }
+
+// lease returns the lease of a backend for reading only.
+func (s *Slot) lease() *leases.Lease { return &s.readUsage().lease }
+
+// leaseCeiling returns the ceiling of a leased target.
+func (t *Target) leaseCeiling() int64 {
+	if t.Slot.used.leasing.isRetired.Load() {
+		return max(t.Slot.lease().Ceiling(), 1) // it can no longer ask
+	}
+	return t.Slot.lease().Ceiling()
+}
+
+// limit is Target.limit for a search. Old counts of other POPs must not block a lease, because the lender knows better.
+func (s *selection) limit(t *Target) int64 {
+	if t.isLeased() && !s.dryRun {
+		return t.limit(0)
+	}
+	return t.limit(s.retention)
+}
+
+// reserveLeased is selection.reserve for a leased target. The POP wants a lease there even if the client goes on to
+// another backend. Otherwise the leases would decide the balance.
+func (s *selection) reserveLeased(t *Target) bool {
+	if t.Slot.ensureUsage().lease.Want() {
+		t.Slot.markUsed()
+		t.Slot.used.leasing.exchange.WakeIfIdle()
+	}
+	if !t.Slot.reserve(min(s.limit(t), t.leaseCeiling())) {
+		return false
+	}
+	if wasGivenBack := t.Slot.Connections() > t.leaseCeiling(); wasGivenBack {
+		t.Slot.Release(0)
+		return false
+	}
+	return true
+}
+
+// weighLease reports whether a lender may have a slot at the target, and whether that is likely enough to keep a
+// client from the next region.
+func (s *selection) weighLease(t *Target) (hasRoom, isLikely bool) {
+	own := t.Slot.Connections()
+	hasRoom = own < t.limit(0) && !t.Slot.lease().IsFull(s.now)
+	return hasRoom, hasRoom && own < t.limit(1)
+}
+
+// missLease makes this POP ask for a further slot at the target.
+func (t *Target) missLease() {
+	lease := &t.Slot.ensureUsage().lease
+	lease.Want()
+	t.Slot.markUsed()
+	if lease.Miss() {
+		t.Slot.used.leasing.exchange.Wake()
+	}
+}
+
+// borrower gives package leases its view of the router.
+type borrower struct {
+	slots    *Slots
+	table    tableView
+	estimate *estimate
+
+	// Only RenewLeases uses these.
+	scanned         leaseScan
+	regions, likely []string
+}
+
+// leaseScan has all that borrower.regions and likely depend on.
+type leaseScan struct {
+	table *Table
+	below int64
+	peers int
+}
+
+// LeasesDue returns a channel that has a value if RenewLeases should be called early. It is for one receiver.
+func (b *borrower) LeasesDue() <-chan struct{} { return b.slots.used.leasing.exchange.Due() }
+
+// WakeLeases makes LeasesDue have a value if any limit may be leased. Call it when the POPs have changed.
+func (b *borrower) WakeLeases() { b.slots.used.leasing.wake() }
+
+// ReceiveLeases applies the message of another POP.
+func (b *borrower) ReceiveLeases(from string, m leases.Message, now time.Time) {
+	b.slots.used.leasing.exchange.Receive(from, m, now)
+}
+
+// RenewLeases is leases.Exchange.Renew. peers are the live POPs that can lend. It is for one goroutine.
+func (b *borrower) RenewLeases(incarnation uint64, peers []leases.Candidate, now time.Time) ([]leases.Outgoing, time.Time) {
+	t, leasing := b.table.Load(), &b.slots.used.leasing
+	var scan leaseScan
+	if below := leasing.below.Load(); below > 0 {
+		scan = leaseScan{t, below, len(peers)}
+	}
+	if scan != b.scanned {
+		b.scanned = scan
+		b.regions, b.likely = scan.find()
+	}
+	self := leases.Candidate{Name: t.Snapshot.Self.Node, Region: string(t.Snapshot.Self.Region)}
+	view := leases.View{Self: self, Incarnation: incarnation, Peers: peers, Regions: b.regions, Likely: b.likely}
+	for _, s := range b.slots.inUse() {
+		if target := t.target(s.ID); target != nil && target.isLeased() && (s.Connections() > 0 || s.lease().IsWanted()) {
+			view.InUse = append(view.InUse, s.ID)
+		} else {
+			s.lease().Forget()
+		}
+	}
+	return leasing.exchange.Renew(view, now)
+}
+
+// find returns the regions that have leased backends, and the backends that a first client is likely to get. Those are
+// the ones in this POP's region. For an app without any, they are the far ones that have two slots for each POP.
+func (scan leaseScan) find() (regions, likely []string) {
+	if scan.below == 0 {
+		return nil, nil
+	}
+	t, home := scan.table, scan.table.Snapshot.Self.Region
+	var further []string // after the first of each app
+	hasReserve := map[string]bool{}
+	for i := range t.targets {
+		b := t.targets[i].Backend
+		if b == nil || !t.targets[i].isLeased() {
+			continue
+		}
+		if !slices.Contains(regions, string(b.Region)) {
+			regions = append(regions, string(b.Region))
+		}
+		app := t.backendsOf(b.App)
+		isOnlyFar := app != nil && app.byRegion[home] == nil
+		switch isLikely := b.Region == home || isOnlyFar && b.HardLimit >= 2*int64(scan.peers+1); {
+		case isLikely && hasReserve[b.App]:
+			further = append(further, b.ID)
+		case isLikely:
+			hasReserve[b.App], likely = true, append(likely, b.ID)
+		}
+	}
+	likely = append(likely, further...)
+	return regions, slices.Clone(likely[:min(len(likely), maxLikely)])
+}
+
+// leaseRouter implements leases.Router.
+type leaseRouter struct{ *borrower }
+
+func (r leaseRouter) Backend(id string) (leases.Backend, bool) {
+	t := r.table.Load().target(id)
+	if t == nil || t.hardLimit == 0 {
+		return leases.Backend{}, false
+	}
+	return leases.Backend{Region: string(t.Backend.Region), Limit: max(t.meshLimit, 1), IsLeased: t.isLeased(), Slots: leasedSlot{t.Slot}}, true
+}
+
+func (r leaseRouter) Beside(id string, isCounted func(pop string) bool) (n int64) {
+	if s := r.slots.find(id); s != nil && !isCounted(r.table.Load().Snapshot.Self.Node) {
+		n = s.Connections()
+	}
+	r.estimate.mu.Lock()
+	defer r.estimate.mu.Unlock()
+	for name, p := range r.estimate.peers {
+		if count := p.counts[id]; count > 0 && !p.expired && !isCounted(name) {
+			n += count
+		}
+	}
+	return n
+}
+
+func (r leaseRouter) IsLost(pop string) bool {
+	r.estimate.mu.Lock()
+	defer r.estimate.mu.Unlock()
+	p := r.estimate.peers[pop]
+	return p != nil && p.expired
+}
+
+// leasedSlot implements leases.Slots.
+type leasedSlot struct{ *Slot }
+
+func (s leasedSlot) Lease() *leases.Lease { return &s.ensureUsage().lease }
+func (s leasedSlot) Usage() leases.Usage {
+	return leases.Usage{Open: s.Connections(), Opened: s.opens.Load()}
+}
+
+// explainLease adds the lender to an explanation, if a client of the chosen backend would wait for it.
+func (t *Table) explainLease(e *Explanation) {
+	target := t.target(e.Chosen)
+	if target != nil && target.isLeased() && target.Slot.Connections() >= target.leaseCeiling() {
+		e.Lender = target.Slot.used.leasing.exchange.Lender(string(target.Backend.Region))
+	}
+}
+
+// leaseSentence returns the wait for a lender in words, or "".
+func (e *Explanation) leaseSentence() string {
+	if e.Lender == "" {
+		return ""
+	}
+	return fmt.Sprintf(" This POP holds no free slot at %s, so the client first waits for one from the lender, POP %s.", e.Chosen, e.Lender)
+}

@@ -1,0 +1,116 @@
+package route
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/leases"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+func limitedBackend(id, app string, region geo.Region, limit int64) mesh.Backend {
+	return mesh.Backend{ID: id, App: app, Region: region, Healthy: true, Weight: 1, SoftLimit: 100, HardLimit: limit}
+}
+
+// newLender returns the only POP of a large mesh that can lend, and lets it renew its leases for some time.
+func newLender(backends ...mesh.Backend) (_ *Router, pass func(time.Duration) time.Time) {
+	snap := snapshot("sa", backends...)
+	snap.Self.Node = "self"
+	r, now := newRouter(snap), noon
+	r.SetLargeMesh(true)
+	return r, func(d time.Duration) time.Time {
+		for range d / leases.Interval {
+			now = now.Add(leases.Interval)
+			r.RenewLeases(1, nil, now)
+		}
+		return now
+	}
+}
+
+// pickAll picks for n clients, and returns how many got a slot.
+func pickAll(r *Router, n int, now time.Time) (served int) {
+	for i := range n {
+		if r.Pick(Query{App: "web", Waits: true}, nil, now, uint64(i)).Backend != nil {
+			served++
+		}
+	}
+	return served
+}
+
+func TestStartingPOPOfALargeMeshWaitsForItsLease(t *testing.T) {
+	r, pass := newLender(limitedBackend("a", "web", "sa", 10))
+	if c := r.Pick(Query{App: "web", Waits: true}, nil, noon, 0); c.Backend != nil || c.Lacks != "a" {
+		t.Errorf("the first client gets %+v", c)
+	}
+	e := r.Explain(Query{App: "web"}, pass(leases.Interval), 0)
+	if e.Lender != "self" || !strings.Contains(e.Sentence(), "waits for one from the lender, POP self") {
+		t.Errorf("explain says: %s", e.Sentence())
+	}
+	served := pickAll(r, 20, pass(time.Second))
+	if served += pickAll(r, 20, pass(2*leases.Interval)); served != 2 {
+		t.Errorf("an unsure lender gives %d slots of 10", served)
+	}
+	if e := r.Explain(Query{App: "web"}, pass(4*time.Second), 0); e.Lender != "" {
+		t.Errorf("with a reserve, explain says: %s", e.Sentence())
+	}
+}
+
+func TestLenderCountsOtherPOPsByTheirReports(t *testing.T) {
+	r, pass := newLender(limitedBackend("a", "web", "sa", 10))
+	r.Learn(Report{POP: "old", Seq: 1, At: noon, Counts: map[string]int64{"a": 6}}, noon)
+	served := pickAll(r, 20, pass(4*time.Second))
+	if served += pickAll(r, 20, pass(2*leases.Interval)); served != 4 {
+		t.Errorf("%d clients are served beside 6 of 10", served)
+	}
+}
+
+func TestOldCountsDoNotBlockALease(t *testing.T) {
+	r, pass := newLender(limitedBackend("a", "web", "sa", 10))
+	now := pass(4 * time.Second)
+	r.Learn(Report{POP: "other", Seq: 1, At: now, Counts: map[string]int64{"a": 10}}, now)
+	r.ReceiveLeases("other", leases.Message{Asks: map[string]leases.Ask{"a": {Term: 1, Region: "sa", Limit: 10}}}, now)
+	if pickAll(r, 1, pass(2*leases.Interval)) != 1 {
+		t.Error("the client waits, although the other POP has given its slots back")
+	}
+}
+
+func TestRetiredProcessServesItsLastClientsWithoutALease(t *testing.T) {
+	r, _ := newLender(limitedBackend("a", "web", "sa", 10))
+	if r.Retire(noon); pickAll(r, 5, noon) != 1 {
+		t.Error("want one slot")
+	}
+}
+
+func TestIdlePOPKeepsAReserveForEachAppFirst(t *testing.T) {
+	var backends []mesh.Backend
+	for i := range 2 * maxLikely {
+		backends = append(backends, limitedBackend(fmt.Sprintf("a%03d", i), "large", "sa", 10))
+	}
+	backends = append(backends, limitedBackend("b-far", "large", "eu", 1000), limitedBackend("c-near", "small", "sa", 1),
+		limitedBackend("d-roomy", "far", "eu", 200), limitedBackend("e-scarce", "far", "us", 199))
+	r, _ := newLender(backends...)
+	regions, likely := leaseScan{r.table.Load(), allApps, 99}.find()
+	if len(regions) != 3 || len(likely) != maxLikely || !slices.Equal(likely[:4], []string{"a000", "c-near", "d-roomy", "a001"}) {
+		t.Errorf("regions %v, reserves at %v", regions, likely)
+	}
+}
+
+func TestFullMeshLeasesOnlyAppsWithFewerSlotsThanPOPs(t *testing.T) {
+	for pops, want := range map[int][]string{7: nil, 8: {"few"}, 9: {"few", "more"}} {
+		r := newRouter(snapshot("sa", limitedBackend("a", "few", "sa", 1), limitedBackend("b", "more", "sa", 4), limitedBackend("c", "more", "eu", 4)))
+		for i := range pops - 1 {
+			r.Learn(Report{POP: fmt.Sprint(i), Seq: 1, At: noon, Notes: Notes{claimTopic: claimNotes(map[string]int64{"": dividesMark})}}, noon)
+		}
+		var rep Reporter
+		rep.Divides.Store(true)
+		rep.Leases.Store(true)
+		r.Report(&rep, noon)
+		if got := slices.DeleteFunc([]string{"few", "more"}, func(app string) bool { return !r.table.Load().isLeased(app) }); !slices.Equal(got, want) {
+			t.Errorf("%d POPs lease %v, want %v", pops, got, want)
+		}
+	}
+}
