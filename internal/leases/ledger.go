@@ -6,8 +6,12 @@ import (
 	"time"
 )
 
-// leaseTime is how long a silent POP keeps its slots. Package route counts its reports for as long.
-const leaseTime = 10 * time.Second
+const (
+	// leaseTime is how long a silent POP keeps its slots. Package route counts its reports for as long.
+	leaseTime = 10 * time.Second
+	// raisesInFlight is more than a lender can have on their way to one POP. Its successor skips as many, which outdates them.
+	raisesInFlight = 1 << 16
+)
 
 // Ledger has the POPs that ask for the slots of one backend. The zero value is empty. It is not safe for concurrent use.
 type Ledger struct {
@@ -36,6 +40,15 @@ type holder struct {
 	turnAt      time.Time // when it last began to wait, or its turn began or ended
 }
 
+// newHolder returns a holder with the slots that its POP brings along.
+func newHolder(pop string, a Ask) holder {
+	h := holder{name: pop, charged: a.Held, grant: Grant{Term: a.Term, Slots: a.Held}}
+	if isFromEarlierProcess := a.Ack > 0; isFromEarlierProcess {
+		h.grant.Raise = a.Ack + raisesInFlight
+	}
+	return h
+}
+
 // Has reports whether the ledger counts the slots of a POP.
 func (l *Ledger) Has(pop string) bool { return l.byName[pop] != nil }
 
@@ -47,9 +60,11 @@ func (l *Ledger) Record(pop string, order Order, a Ask, now time.Time) {
 		h = l.add(pop)
 	case !order.isAfter(h.order):
 		return
+	case a.Term != h.ask.Term: // it has had another lender, which may have lent what came back here
+		l.lentUnsure = max(l.lentUnsure, 0)
 	}
 	if isNewLease := h.heardAt.IsZero() || a.Term != h.ask.Term; isNewLease {
-		*h = holder{name: pop, charged: a.Held, grant: Grant{Term: a.Term, Slots: a.Held, Raise: a.Ack}}
+		*h = newHolder(pop, a)
 	}
 	if beginsToWait := h.ask.Need <= h.grant.Slots && a.Need > h.grant.Slots; beginsToWait {
 		h.turnAt = now

@@ -80,8 +80,10 @@ func (w *world) changeMembers() {
 
 func (w *world) upTo(d time.Duration) time.Duration { return time.Duration(w.rng.Int64N(int64(d))) }
 
-// start begins a new process. It inherits the connections of the last one, as in an upgrade.
+// start begins a new process. It inherits the connections of the last one, as in an upgrade. The messages in the
+// streams to that one are lost, and those from it still arrive.
 func (p *pop) start() {
+	p.inFlight = slices.DeleteFunc(p.inFlight, func(f flight) bool { return f.to == p.name })
 	p.started++
 	p.exchange, p.lease, p.next = leases.NewExchange(p), new(leases.Lease), p.now
 	p.view = leases.View{Self: leases.Candidate{Name: p.name, Region: "eu"}, Incarnation: p.started, Peers: p.view.Peers,

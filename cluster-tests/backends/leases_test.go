@@ -1,0 +1,47 @@
+package backends
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+)
+
+// TestLeasesKeepALimitInALargeMesh: bursts get exactly the limit, also after an upgrade of the lender, and after its death.
+func TestLeasesKeepALimitInALargeMesh(t *testing.T) {
+	needs.Declare(t, needs.Time, needs.Quiet) // a POP gives its lender up after 1.5 s
+	m := planLargeMesh(t)
+	m.Start(t)
+	harness.MustRunAt(t, m.POPs[0], "backend add db --app myapp --region sa --pop= --addr %s --hard %d", harness.StartBackend(t, "db", "sa"), dbLimit)
+	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, "db", "up")
+	lender := findLender(t, m.POPs)
+	others := slices.DeleteFunc(slices.Clone(m.POPs), func(p *harness.POP) bool { return p == lender })
+	for _, event := range []func(testing.TB){func(testing.TB) {}, lender.Upgrade, lender.Kill} {
+		event(t)
+		open := fillDB(t, others...)
+		expectRefusal(t, others[0])
+		harness.CloseAll(open)
+	}
+}
+
+// findLender returns the lender of the region sa. It adds a backend with one slot there, for which some POPs would have to wait.
+func findLender(t *testing.T, pops []*harness.POP) (lender *harness.POP) {
+	t.Helper()
+	harness.MustRunAt(t, pops[0], "backend add small --app small --region sa --pop= --addr %s --hard 1", harness.StartBackend(t, "small", "sa"))
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		var said string
+		for _, p := range pops {
+			said += p.MustRun(t, "explain", "192.0.2.1", "--app", "small", "--json")
+		}
+		for _, lender = range pops {
+			if strings.Count(said, fmt.Sprintf(`"lender": %q`, lender.Node)) >= 2 {
+				return nil
+			}
+		}
+		return fmt.Errorf("no two POPs name the same lender: %s", said)
+	})
+	return lender
+}
