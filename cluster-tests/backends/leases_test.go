@@ -15,7 +15,7 @@ func TestLeasesKeepALimitInALargeMesh(t *testing.T) {
 	needs.Declare(t, needs.Time, needs.Quiet) // a POP gives its lender up after 1.5 s
 	m := planLargeMesh(t)
 	m.Start(t)
-	harness.MustRunAt(t, m.POPs[0], "backend add db --app myapp --region sa --pop= --addr %s --hard %d", harness.StartBackend(t, "db", "sa"), dbLimit)
+	harness.MustRunAt(t, m.POPs[0], "backend add db --app myapp --region sa --pop= --addr %s --hard %d", harness.StartBackend(t, "db", "sa").Addr, dbLimit)
 	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, "db", "up")
 	lender := findLender(t, m.POPs)
 	others := slices.DeleteFunc(slices.Clone(m.POPs), func(p *harness.POP) bool { return p == lender })
@@ -30,7 +30,7 @@ func TestLeasesKeepALimitInALargeMesh(t *testing.T) {
 // findLender returns the lender of the region sa. It adds a backend with one slot there, for which some POPs would have to wait.
 func findLender(t *testing.T, pops []*harness.POP) (lender *harness.POP) {
 	t.Helper()
-	harness.MustRunAt(t, pops[0], "backend add small --app small --region sa --pop= --addr %s --hard 1", harness.StartBackend(t, "small", "sa"))
+	harness.MustRunAt(t, pops[0], "backend add small --app small --region sa --pop= --addr %s --hard 1", harness.StartBackend(t, "small", "sa").Addr)
 	harness.Eventually(t, harness.WaitTimeout, func() error {
 		var said string
 		for _, p := range pops {
