@@ -36,7 +36,7 @@ func withZone(next mockAPI) mockAPI {
 	}
 }
 
-func TestCloudflareReplacesOnlyTheSameProof(t *testing.T) {
+func TestCloudflareDeletesOnlyItsOwnProof(t *testing.T) {
 	var changes []string
 	api := withZone(func(r *http.Request) (*http.Response, error) {
 		switch r.Method {
@@ -53,8 +53,9 @@ func TestCloudflareReplacesOnlyTheSameProof(t *testing.T) {
 		changes = append(changes, r.Method+" "+strings.TrimPrefix(r.URL.Path, "/client/v4/zones/z/"))
 		return respond(200, `{"result":{"id":"own"}}`)(r)
 	})
-	err := withClient(newCloudflare(token, api)).Add(t.Context(), "www.example.com", proof)
-	if err != nil || !slices.Equal(changes, []string{"DELETE dns_records/own", "POST dns_records"}) {
+	p := withClient(newCloudflare(token, api))
+	err := errors.Join(p.Add(t.Context(), "www.example.com", proof), p.Delete(t.Context(), "www.example.com", proof))
+	if err != nil || !slices.Equal(changes, []string{"POST dns_records", "DELETE dns_records/own"}) {
 		t.Errorf("%q, %v", changes, err)
 	}
 }
@@ -105,7 +106,8 @@ func TestCloudflareChangeThatAnotherPOPHasMadeSucceeds(t *testing.T) {
 			http.MethodPost:   respond(400, `{"errors":[{"code":81058}]}`),
 		}[r.Method](r)
 	})
-	if err := withClient(newCloudflare(token, api)).Add(t.Context(), "example.com", proof); err != nil {
+	p := withClient(newCloudflare(token, api))
+	if err := errors.Join(p.Add(t.Context(), "example.com", proof), p.Delete(t.Context(), "example.com", proof)); err != nil {
 		t.Error(err)
 	}
 }
@@ -116,7 +118,7 @@ func TestCloudflareSearchThatHangsEndsTheCall(t *testing.T) {
 			<-r.Context().Done()
 			return nil, r.Context().Err()
 		}), time.Now()
-		err := withClient(newCloudflare(token, api)).Add(t.Context(), "example.com", proof)
+		err := withClient(newCloudflare(token, api)).Delete(t.Context(), "example.com", proof)
 		if !errors.Is(err, ErrUnreachable) || time.Since(began) != 15*time.Second {
 			t.Errorf("after %s: %v", time.Since(began), err)
 		}

@@ -73,7 +73,7 @@ func TestRecordIsInTheLongestZoneOrElseTheFirst(t *testing.T) {
 	} {
 		var calls recorder
 		p := Provider{Client: &calls, Zones: []string{"example.com", "lan.example.com"}}
-		if err := p.Add(t.Context(), name, proof); err != nil || !slices.Equal(calls, recorder{"delete " + want, "add " + want}) {
+		if err := p.Add(t.Context(), name, proof); err != nil || !slices.Equal(calls, recorder{"add " + want}) {
 			t.Errorf("%s: %q, %v", name, calls, err)
 		}
 	}

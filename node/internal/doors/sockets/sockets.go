@@ -82,6 +82,10 @@ func (s *Sockets) warnOfUnserved(name, reason string) {
 // isActivated reports whether systemd owns an inherited socket, and records that for the next upgrade. Its unit then
 // decides the address, and not the setting.
 func (s *Sockets) isActivated(name string) bool {
+	if name == upgrade.SocketListen {
+		s.previous.Kept = s.previous.Kept || s.estate.IsFromSystemd()
+		return s.previous.Kept
+	}
 	if s.estate.IsFromSystemd() {
 		s.previous.Activated = append(s.previous.Activated, name)
 	}
@@ -98,6 +102,7 @@ func (s *Sockets) openClients(ctx context.Context, cfg *config.Config) error {
 				s.warnOfUnserved(upgrade.SocketListen, "listen_addr is off")
 			}
 		}
+		s.previous.Kept = false
 		return nil
 	}
 	all, err := s.inherit(ctx, cfg, upgrade.SocketListen, "listen_addr", cfg.Listen)
@@ -116,11 +121,7 @@ func (s *Sockets) inherit(ctx context.Context, cfg *config.Config, name, key, ad
 		return nil, err
 	}
 	if len(lns) > 0 {
-		fromSystemd := s.isActivated(name)
-		if name == upgrade.SocketListen && fromSystemd {
-			s.previous.Kept = true
-		}
-		if fromSystemd || s.previous.Addr(key, addr) == lns[0].Addr().String() {
+		if s.isActivated(name) || s.previous.Addr(key, addr) == lns[0].Addr().String() {
 			return lns, nil
 		}
 		s.log.Info().Str("setting", key).Str("from", lns[0].Addr().String()).Str("to", addr).Msg("listen address changed with the upgrade")
@@ -128,9 +129,6 @@ func (s *Sockets) inherit(ctx context.Context, cfg *config.Config, name, key, ad
 			defer ln.Close()
 		}
 		s.Unserved = append(s.Unserved, name)
-		if name == upgrade.SocketListen {
-			s.previous.Kept = false
-		}
 		if name == upgrade.SocketAPI && listenaddr.Overlap(lns[0].Addr().String(), addr) {
 			if ln, err := listenBeside(ctx, lns[0], addr); err == nil { // otherwise Listen fails too, and names the remedy
 				return []*net.TCPListener{ln}, nil

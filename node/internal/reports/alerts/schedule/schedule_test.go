@@ -303,3 +303,12 @@ func TestDeletedWebhookIsCalledEverMoreRarely(t *testing.T) {
 		w.expect(nil, time.Hour, "ends "+subject)
 	}
 }
+
+func TestMendedWebhookWaitsOutNoPause(t *testing.T) {
+	w := newWorld(t, 1)
+	w.isGone, w.inVain = true, map[string]int{}
+	w.expect(outages("shop"), 30*minute, "")
+	w.isGone = false
+	w.pops[0].Delivered("team", nil, w.now) // by "alert test"
+	w.expect(outages("shop"), 10*time.Second, "begins shop")
+}
