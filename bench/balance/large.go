@@ -20,6 +20,8 @@ type largeCase struct {
 
 	// backends is 0 for one backend and one region. Otherwise each site is a region, and the regions get backends in turn.
 	backends int
+	// mustNotWait is a target for leases at up to 100 POPs.
+	mustNotWait bool
 }
 
 const requestLength, sessionLength = 50 * time.Millisecond, 5 * time.Second
@@ -42,10 +44,10 @@ var largeCases = []largeCase{
 	{name: "HTTP 50% at all, limit 120", limit: 120, offered: 60, length: requestLength},
 	{name: "HTTP 20% at all, limit 300", limit: 300, offered: 60, length: requestLength},
 	{name: "seed idle", limit: 100, backends: 10, users: 1},
-	{name: "seed quiet HTTP", limit: 100, backends: 10, offered: 0.5, length: requestLength},
-	{name: "seed HTTP 5%", limit: 100, backends: 10, offered: 50, length: requestLength},
+	{name: "seed quiet HTTP", limit: 100, backends: 10, offered: 0.5, length: requestLength, mustNotWait: true},
+	{name: "seed HTTP 5%", limit: 100, backends: 10, offered: 50, length: requestLength, mustNotWait: true},
 	{name: "seed HTTP 30%", limit: 100, backends: 10, offered: 300, length: requestLength},
-	{name: "seed TCP 30%", limit: 100, backends: 10, offered: 300, length: sessionLength},
+	{name: "seed TCP 30%", limit: 100, backends: 10, offered: 300, length: sessionLength, mustNotWait: true},
 	{name: "seed TCP 80%", limit: 100, backends: 10, offered: 800, length: sessionLength},
 	{name: "seed burst", limit: 100, backends: 10, burst: 40},
 	{name: "origin HTTP 3%", limit: 100, backends: 1, offered: 3, length: requestLength},
@@ -70,7 +72,7 @@ func killHolder(w *world) {
 	w.pass(2 * time.Second)
 	holder.dead = true
 	w.closeAll(func(*connection) bool { return true })
-	w.pass(route.Lease + time.Second)
+	w.pass(route.ReportLifetime + time.Second)
 }
 
 func restartFive(w *world) {
@@ -82,7 +84,7 @@ func restartFive(w *world) {
 func (c largeCase) isHTTP() bool { return c.length > 0 && c.length < time.Second }
 
 // meetsTarget reports whether the limit has held: exactly at the backend's POP and with strict limits, and otherwise
-// within a fifth. A burst must also fill it: in a large mesh, that at a lone POP within a second. HTTP must not fail at half load.
+// within a fifth. A burst must also fill it: in a large mesh, that at a lone POP within a second. Any burst gets a fifth, and HTTP must not fail at half load.
 func (c largeCase) meetsTarget(pops int, m mode, r largeResult) bool {
 	isExact := m == atPOP || m == withRights
 	isHalfLoad := c.isHTTP() && c.burst == 0 && 2*c.offered <= float64(c.limit)*float64(max(c.backends, 1))
@@ -95,7 +97,7 @@ func (c largeCase) meetsTarget(pops int, m mode, r largeResult) bool {
 		return r.peak == 1
 	case isExact:
 		return r.peak <= 1
-	case isHalfLoad && r.refused > 0:
+	case isHalfLoad && r.refused > 0, c.burst > 0 && r.peak < 0.2, pops > fanoutLimit && pops <= 100 && r.waited > 0 && c.mustNotWait:
 		return false
 	}
 	return r.peak <= 1.2

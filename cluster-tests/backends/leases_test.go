@@ -10,7 +10,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
-// TestLeasesKeepALimitInALargeMesh: bursts get exactly the limit, also after an upgrade of the lender, and after its death.
+// TestLeasesKeepALimitInALargeMesh: bursts get the limit, and at most a fifth more after an upgrade of the lender or its death.
 func TestLeasesKeepALimitInALargeMesh(t *testing.T) {
 	needs.Declare(t, needs.Time, needs.Quiet) // a POP gives its lender up after 1.5 s
 	m := planLargeMesh(t)
@@ -19,10 +19,20 @@ func TestLeasesKeepALimitInALargeMesh(t *testing.T) {
 	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, "db", "up")
 	lender := findLender(t, m.POPs)
 	others := slices.DeleteFunc(slices.Clone(m.POPs), func(p *harness.POP) bool { return p == lender })
-	for _, event := range []func(testing.TB){func(testing.TB) {}, lender.Upgrade, lender.Kill} {
+	harness.CloseAll(fillDB(t, others...))
+	for _, event := range []func(testing.TB){lender.Upgrade, lender.Kill} {
 		event(t)
-		open := fillDB(t, others...)
-		expectRefusal(t, others[0])
+		var open []*harness.ClientConn
+		harness.Eventually(t, harness.WaitTimeout, func() error {
+			open = append(open, harness.OpenBurst(t, 2*dbLimit, others...)...)
+			if len(open) < dbLimit {
+				return fmt.Errorf("%d clients got in, want %d", len(open), dbLimit)
+			}
+			return nil
+		})
+		if len(open) > dbLimit+dbLimit/5 {
+			t.Errorf("%d clients got in, the limit is %d", len(open), dbLimit)
+		}
 		harness.CloseAll(open)
 	}
 }

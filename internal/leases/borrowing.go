@@ -26,8 +26,8 @@ type Lease struct {
 // connection, because the slot may have been given back meanwhile.
 func (l *Lease) Ceiling() int64 { return l.ceiling.Load() }
 
-// KeepAtLeast lifts the ceiling of a process that can no longer ask for slots.
-func (l *Lease) KeepAtLeast(n int64) { l.ceiling.Store(max(l.ceiling.Load(), n)) }
+// Freeze sets the ceiling of a process that no longer calls Renew.
+func (l *Lease) Freeze(ceiling int64) { l.ceiling.Store(ceiling) }
 
 // Want records that a pick has chosen the backend, and reports whether that is news.
 func (l *Lease) Want() bool { return !l.isWanted.Load() && !l.isWanted.Swap(true) }
@@ -49,7 +49,8 @@ func (l *Lease) IsFull(now time.Time) bool { return now.UnixNano() < l.fullUntil
 
 // borrowing is this POP's side of one lease.
 type borrowing struct {
-	lease  *Lease
+	slots  Slots
+	lease  *Lease // of slots
 	lender string
 	grant  Grant // the latest, with the Term of the lease
 	asked  Ask   // the latest
@@ -105,11 +106,19 @@ func (b *borrowing) nextAsk(backend Backend, now time.Time) Ask {
 	return a
 }
 
+// end gives all unused slots back, and returns the ask that says so.
+func (b *borrowing) end() Ask {
+	b.lease.ceiling.Store(0)
+	open := min(b.slots.Usage().Open, maxSlots)
+	return Ask{Term: b.grant.Term, Ack: b.grant.Raise, Open: open, Need: open, Held: open, Region: b.asked.Region, Limit: b.asked.Limit}
+}
+
 // isNews reports whether the lender must have an ask now. A changed need can wait while half of the reserve is left.
 func (b *borrowing) isNews(a Ask) bool {
 	last := b.asked
 	runsShort := 2*a.Need > a.Held+last.Need || last.Need > last.Held
-	return a.Term != last.Term || a.Held != last.Held || a.Ack != last.Ack || a != last && runsShort
+	isSameLease := a.Term == last.Term && a.Ack == last.Ack && a.Held == last.Held && a.WantsReserve == last.WantsReserve
+	return !isSameLease || a != last && runsShort
 }
 
 // apply takes a grant of the lender, unless it is outdated.

@@ -56,7 +56,7 @@ type View struct {
 	Self        Candidate
 	Incarnation uint64      // of this process; later ones have greater numbers
 	Peers       []Candidate // a changed list must be another slice
-	Regions     []string    // that have leased backends
+	Regions     []string    // that need a lender
 	Likely      []string    // leased backends at which this POP wants a reserve even without clients
 	InUse       []string    // leased backends that have connections, or are wanted
 }
@@ -78,6 +78,7 @@ type Exchange struct {
 	borrowed  map[string]*borrowing // by backend
 	ledgers   map[string]*Ledger    // by backend
 	outbox    outbox
+	hasRisen  bool // a ceiling, since the last call of TakeRise
 	lastTerm  int64
 	nextRound time.Time
 	nextCall  time.Time // of Renew
@@ -111,6 +112,15 @@ func (x *Exchange) Lender(region string) string {
 	return x.lenders.byRegion[region]
 }
 
+// TakeRise reports whether a ceiling has risen since the last call.
+func (x *Exchange) TakeRise() bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	hasRisen := x.hasRisen
+	x.hasRisen = false
+	return hasRisen
+}
+
 // Receive applies the message of another POP. Its answer comes from the next call of Renew.
 func (x *Exchange) Receive(from string, m Message, now time.Time) {
 	x.mu.Lock()
@@ -130,7 +140,9 @@ func (x *Exchange) receiveLocked(from string, m Message, now time.Time) {
 	}
 	for id, g := range m.Grants {
 		if b := x.borrowed[id]; b != nil && b.lender == from {
+			before := b.lease.Ceiling()
 			b.apply(g, now)
+			x.hasRisen = x.hasRisen || b.lease.Ceiling() > before
 		}
 	}
 	if m.WantsAnswer {
@@ -207,7 +219,7 @@ func (x *Exchange) wantLocked(ids []string, now time.Time) {
 		}
 		lease := backend.Slots.Lease()
 		if b := x.borrowed[id]; b == nil || b.lease != lease { // a backend that has returned has other slots
-			x.borrowed[id] = &borrowing{lease: lease}
+			x.borrowed[id] = &borrowing{slots: backend.Slots, lease: lease}
 		}
 		x.borrowed[id].usedAt = now
 	}
@@ -219,7 +231,9 @@ func (x *Exchange) borrowLocked(isRound bool, now time.Time) (hasClients bool) {
 		b.lease.isWanted.Store(false)
 		backend, exists := x.router.Backend(id)
 		if !exists || !backend.IsLeased || backend.Slots.Lease() != b.lease {
-			b.lease.ceiling.Store(0)
+			if last := b.end(); b.lender != "" {
+				x.outbox.ask(b.lender, id, last)
+			}
 			delete(x.borrowed, id)
 			continue
 		}

@@ -23,14 +23,15 @@ const (
 // world is a mesh with one backend, in virtual time. Messages are delayed, reordered, repeated and lost. No POP sees
 // the reports of another one, so only the leases keep the limit.
 type world struct {
-	rng      *rand.Rand
-	now      time.Time
-	limit    int64
-	pops     []*pop
-	started  uint64 // processes
-	inFlight []flight
-	lostAt   map[[2]string]time.Time
-	cut      [2]string // two POPs that lose all messages to each other
+	rng       *rand.Rand
+	now       time.Time
+	limit     int64
+	isDrained bool
+	pops      []*pop
+	started   uint64 // processes
+	inFlight  []flight
+	lostAt    map[[2]string]time.Time
+	cut       [2]string // two POPs that lose all messages to each other
 }
 
 type flight struct {
@@ -91,7 +92,7 @@ func (p *pop) start() {
 }
 
 func (p *pop) Backend(string) (leases.Backend, bool) {
-	return leases.Backend{Region: "eu", Limit: p.limit, IsLeased: true, Slots: p}, true
+	return leases.Backend{Region: "eu", Limit: p.limit, IsLeased: true, Slots: p}, !p.isDrained
 }
 func (p *pop) Beside(string, func(string) bool) int64 { return 0 }
 func (p *pop) IsLost(string) bool                     { return false }
@@ -143,6 +144,9 @@ func (w *world) deliver(t *testing.T) {
 func (p *pop) serve() {
 	if p.usage.Open > p.clients || p.usage.Open > 0 && p.rng.IntN(10) == 0 {
 		p.usage.Open = min(p.usage.Open-1, p.clients)
+	}
+	if p.isDrained {
+		return
 	}
 	admitted := max(min(p.clients, p.lease.Ceiling())-p.usage.Open, 0)
 	p.usage.Open, p.usage.Opened = p.usage.Open+admitted, p.usage.Opened+admitted
@@ -226,7 +230,7 @@ func TestLimitHoldsInAnyHistory(t *testing.T) {
 func (w *world) playEvent(t *testing.T, most int64) {
 	lender, other := w.lender(), w.pops[w.rng.IntN(len(w.pops))]
 	remove := func() { w.pops = slices.DeleteFunc(w.pops, func(p *pop) bool { return p == lender }) }
-	switch event := w.rng.IntN(7); event {
+	switch event := w.rng.IntN(8); event {
 	case 0:
 		t.Log("the lender dies unnoticed")
 		remove()
@@ -253,6 +257,11 @@ func (w *world) playEvent(t *testing.T, most int64) {
 		w.cut = [2]string{min(lender.name, other.name), max(lender.name, other.name)}
 		w.run(t, w.upTo(2*time.Second), most, true)
 		w.cut = [2]string{}
+	case 7:
+		t.Log("the backend is drained")
+		w.isDrained = true
+		w.run(t, w.upTo(3*time.Second), most, true)
+		w.isDrained = false
 	}
 }
 
@@ -280,5 +289,39 @@ func TestBusyPOPsTakeTurnsAtOneSlot(t *testing.T) {
 		if p.usage.Opened == 0 {
 			t.Errorf("%s has had no turn", p.name)
 		}
+	}
+}
+
+func TestShortDrainStrandsNoReserve(t *testing.T) {
+	w := newWorld(1, 6, 100)
+	w.run(t, 7*time.Second, 100, false)
+	w.isDrained = true
+	w.run(t, time.Second, 100, false)
+	w.isDrained = false
+	for _, p := range w.pops {
+		p.view.Likely = nil
+	}
+	lone := w.pops[0]
+	lone.clients, lone.view.InUse = 200, []string{"db"}
+	lone.exchange.Wake()
+	w.run(t, 3*time.Second, 100, false)
+	if got := lone.lease.Ceiling(); got < 80 { // one POP's last ask may be lost
+		t.Errorf("a lone POP has %d slots of 100", got)
+	}
+}
+
+// TestEachNewLenderRisksAFifth lets three lenders follow each other so quickly that all are unsure.
+func TestEachNewLenderRisksAFifth(t *testing.T) {
+	for seed := range *seeds / 5 {
+		w := newWorld(seed, 8, 30)
+		w.run(t, 6*time.Second, 30, true)
+		for n := int64(1); n <= 3; n++ {
+			lender := w.lender()
+			w.pops = slices.DeleteFunc(w.pops, func(p *pop) bool { return p == lender })
+			w.changeMembers()
+			w.run(t, 2*maxDelay+step+w.upTo(time.Second), 30+6*n, true)
+		}
+		w.run(t, 7*time.Second, 48, true)
+		w.run(t, 2*time.Second, 30, true)
 	}
 }

@@ -64,7 +64,7 @@ func (t *Table) announceLocked(k key, now time.Time) {
 // bucket at most down to deepest.
 func (t *Table) mergeAnnouncedLocked(k key, fullAt meshMillis, deepest time.Duration, now time.Time) {
 	left := -t.sinceLocked(fullAt, now)
-	if left <= 0 || fullAt <= t.buckets[k].announced {
+	if isValid := left > 0 && left <= deepest-now.Sub(t.start)+maxAhead; !isValid || fullAt <= t.buckets[k].announced {
 		return
 	}
 	b := t.bucketLocked(k, now)

@@ -35,6 +35,7 @@ func TestOnlyNewAndValidEntriesAreRelayed(t *testing.T) {
 		"emptier bucket":            {[]Report{announced(time.Minute)}, announced(time.Hour), true},
 		"known bucket":              {[]Report{announced(time.Hour)}, announced(time.Hour), false},
 		"bucket that is full again": {nil, announced(-time.Second), false},
+		"bucket far in the future":  {nil, announced(1000 * time.Hour), false},
 		"known ban":                 {[]Report{ban(limit, 0)}, ban(limit, 0), false},
 		"known lift":                {[]Report{lift}, lift, false},
 		"lifted ban":                {[]Report{lift}, ban(limit, -time.Second), false},

@@ -114,7 +114,7 @@ func TestRegionWithoutAHomeIsReachedDirectly(t *testing.T) {
 	} {
 		m := newRegionalMesh(nil, "web-us-1", "web-us-2", "web-us-3", "web-us-4", "web-us-5", "web-us-6", "web-ap-1")
 		lose(m)
-		m.run(Lease + 3*time.Second)
+		m.run(ReportLifetime + 3*time.Second)
 		if c := m.routers["eu"].PickUnbound(guestQuery(), Only{}, nil, m.now, 1); c.Guest != nil || c.Backend == nil || c.Backend.Region != "us" {
 			t.Errorf("beside a %s home, a request gets %+v, want a slot of this POP's share", name, c)
 		}

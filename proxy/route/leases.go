@@ -18,7 +18,7 @@ const (
 	maxLikely = 64
 	// minLeasingPOPs is the size from which even a full mesh leases the slots of an app that has fewer slots than POPs.
 	// Claims outlast short requests, so most of those slots would be idle while requests fail.
-	minLeasingPOPs = 8
+	minLeasingPOPs = 6
 	// manySlots is Target.appSlots of an app whose limits a full mesh always divides.
 	manySlots = math.MaxInt32 - 1
 	// allApps is leasing.below in a mesh that divides no limit.
@@ -53,6 +53,8 @@ func (d *division) leasedBelow() int64 {
 		return allApps
 	case pops >= minLeasingPOPs:
 		return pops
+	case pops == minLeasingPOPs-1:
+		return 1 // no app has so few, but the lenders are then sure before the next POP joins
 	}
 	return 0
 }
@@ -100,6 +102,17 @@ func (t *Target) leaseCeiling() int64 {
 		return max(t.Slot.lease().Ceiling(), 1) // it can no longer ask
 	}
 	return t.Slot.lease().Ceiling()
+}
+
+// retiredCeiling returns the ceiling of a process that drains. The lender takes its reserve for free, so it keeps only an equal share.
+func (t *Target) retiredCeiling(pops int64) int64 {
+	open := t.Slot.Connections()
+	return min(max(t.leaseCeiling(), open+1), open+max(t.hardLimit/max(pops, 5), 1), t.hardLimit)
+}
+
+// hasCeiling reports whether a share or a lease protects the target's limit.
+func (s *selection) hasCeiling(t *Target) bool {
+	return (s.dividesLimits() || t.isLeased()) && !s.dryRun
 }
 
 // limit is Target.limit for a search. Old counts of other POPs must not block a lease, because the lender knows better.
@@ -174,7 +187,7 @@ func (b *borrower) ReceiveLeases(from string, m leases.Message, now time.Time) {
 	b.slots.used.leasing.exchange.Receive(from, m, now)
 }
 
-// RenewLeases is leases.Exchange.Renew. peers are the live POPs that can lend. It is for one goroutine.
+// RenewLeases is leases.Exchange.Renew, and gives new slots to the queues. peers are the live POPs that can lend. It is for one goroutine.
 func (b *borrower) RenewLeases(incarnation uint64, peers []leases.Candidate, now time.Time) ([]leases.Outgoing, time.Time) {
 	t, leasing := b.table.Load(), &b.slots.used.leasing
 	var scan leaseScan
@@ -194,11 +207,17 @@ func (b *borrower) RenewLeases(incarnation uint64, peers []leases.Candidate, now
 			s.lease().Forget()
 		}
 	}
-	return leasing.exchange.Renew(view, now)
+	messages, next := leasing.exchange.Renew(view, now)
+	if leasing.exchange.TakeRise() {
+		b.estimate.waitlist.ServeNow()
+	}
+	return messages, next
 }
 
-// find returns the regions that have leased backends, and the backends that a first client is likely to get. Those are
+// find returns the regions that need a lender, and the leased backends that a first client is likely to get. Those are
 // the ones in this POP's region. For an app without any, they are the far ones that have two slots for each POP.
+//
+// A region needs a lender even while its limits are divided. A drain can change that at once, and a new lender is unsure.
 func (scan leaseScan) find() (regions, likely []string) {
 	if scan.below == 0 {
 		return nil, nil
@@ -208,11 +227,14 @@ func (scan leaseScan) find() (regions, likely []string) {
 	hasReserve := map[string]bool{}
 	for i := range t.targets {
 		b := t.targets[i].Backend
-		if b == nil || !t.targets[i].isLeased() {
+		if b == nil || b.HardLimit == 0 || t.targets[i].isCountedAtPOP {
 			continue
 		}
 		if !slices.Contains(regions, string(b.Region)) {
 			regions = append(regions, string(b.Region))
+		}
+		if !t.targets[i].isLeased() {
+			continue
 		}
 		app := t.backendsOf(b.App)
 		isOnlyFar := app != nil && app.byRegion[home] == nil
@@ -270,7 +292,7 @@ func (s leasedSlot) Usage() leases.Usage {
 // explainLease adds the lender to an explanation, if a client of the chosen backend would wait for it.
 func (t *Table) explainLease(e *Explanation) {
 	target := t.target(e.Chosen)
-	if target != nil && target.isLeased() && target.Slot.Connections() >= target.leaseCeiling() {
+	if target != nil && target.isLeased() && target.Slot.Connections() >= target.leaseCeiling() && !target.isFullInMesh() {
 		e.Lender = target.Slot.used.leasing.exchange.Lender(string(target.Backend.Region))
 	}
 }
@@ -280,5 +302,5 @@ func (e *Explanation) leaseSentence() string {
 	if e.Lender == "" {
 		return ""
 	}
-	return fmt.Sprintf(" This POP holds no free slot at %s, so the client first waits for one from the lender, POP %s.", e.Chosen, e.Lender)
+	return fmt.Sprintf(" This POP holds no free slot at %s, so the client first waits for one. POP %s is the lender.", e.Chosen, e.Lender)
 }

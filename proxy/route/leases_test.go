@@ -47,7 +47,7 @@ func TestStartingPOPOfALargeMeshWaitsForItsLease(t *testing.T) {
 		t.Errorf("the first client gets %+v", c)
 	}
 	e := r.Explain(Query{App: "web"}, pass(leases.Interval), 0)
-	if e.Lender != "self" || !strings.Contains(e.Sentence(), "waits for one from the lender, POP self") {
+	if e.Lender != "self" || !strings.Contains(e.Sentence(), "waits for one. POP self is the lender") {
 		t.Errorf("explain says: %s", e.Sentence())
 	}
 	served := pickAll(r, 20, pass(time.Second))
@@ -85,6 +85,33 @@ func TestRetiredProcessServesItsLastClientsWithoutALease(t *testing.T) {
 	}
 }
 
+func TestRetiredProcessGivesUpItsReserve(t *testing.T) {
+	r, pass := newLender(limitedBackend("a", "web", "sa", 100))
+	now := pass(5 * time.Second)
+	for i := range 9 {
+		r.Learn(Report{POP: fmt.Sprint(i), Seq: 1, At: now}, now)
+	}
+	r.Retire(now)
+	if served := pickAll(r, 100, now); served != 10 {
+		t.Errorf("one of ten POPs keeps %d slots of 100", served)
+	}
+}
+
+func TestLenderIsSureWhenADrainLeavesFewSlots(t *testing.T) {
+	a, b := limitedBackend("a", "web", "sa", 8), limitedBackend("b", "web", "sa", 8)
+	r, pass := newLender(a, b)
+	r.Slots.used.leasing.setBelow(10) // a full mesh of ten
+	now := pass(4 * time.Second)
+	b.Draining = true
+	snap := snapshot("sa", a, b)
+	snap.Self.Node = "self"
+	r.Update(snap, now)
+	pickAll(r, 8, now)
+	if served := pickAll(r, 8, pass(3*leases.Interval)); served != 8 {
+		t.Errorf("%d clients of 8 are served", served)
+	}
+}
+
 func TestIdlePOPKeepsAReserveForEachAppFirst(t *testing.T) {
 	var backends []mesh.Backend
 	for i := range 2 * maxLikely {
@@ -100,7 +127,7 @@ func TestIdlePOPKeepsAReserveForEachAppFirst(t *testing.T) {
 }
 
 func TestFullMeshLeasesOnlyAppsWithFewerSlotsThanPOPs(t *testing.T) {
-	for pops, want := range map[int][]string{7: nil, 8: {"few"}, 9: {"few", "more"}} {
+	for pops, want := range map[int][]string{5: nil, 6: {"few"}, 8: {"few"}, 9: {"few", "more"}} {
 		r := newRouter(snapshot("sa", limitedBackend("a", "few", "sa", 1), limitedBackend("b", "more", "sa", 4), limitedBackend("c", "more", "eu", 4)))
 		for i := range pops - 1 {
 			r.Learn(Report{POP: fmt.Sprint(i), Seq: 1, At: noon, Notes: Notes{claimTopic: claimNotes(map[string]int64{"": dividesMark})}}, noon)

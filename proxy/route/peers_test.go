@@ -82,7 +82,7 @@ func TestLearn(t *testing.T) {
 	want("its earlier life", 2, 0)
 	r.Learn(Report{POP: "ap", At: noon.Add(time.Hour), Counts: map[string]int64{"a": 1}, Rates: map[AppRegion]float64{{"", "sa"}: math.NaN()}}, noon)
 	want("of the future", 3, 0)
-	r.Pick(from("BR"), nil, noon.Add(Lease+time.Second), 1)
+	r.Pick(from("BR"), nil, noon.Add(ReportLifetime+time.Second), 1)
 	if n := r.all("a") + r.all("b"); n != 1 {
 		t.Errorf("silent for longer than the lease: %d connections, want the own one", n)
 	}
@@ -113,7 +113,7 @@ func TestReportedCountsAreLimited(t *testing.T) {
 func TestLease(t *testing.T) {
 	r := newRouter(snapshot("sa", backend("a", "sa", hard(5))))
 	r.Learn(peerReport(1, noon, "a", 5), noon)
-	for after, free := range map[time.Duration]bool{0: false, Lease - time.Millisecond: false, Lease + time.Millisecond: true} {
+	for after, free := range map[time.Duration]bool{0: false, ReportLifetime - time.Millisecond: false, ReportLifetime + time.Millisecond: true} {
 		r := newRouter(snapshot("sa", backend("a", "sa", hard(5))))
 		r.Learn(peerReport(1, noon, "a", 5), noon)
 		if c := r.Pick(from("BR"), nil, noon.Add(after), 1); (c.Backend != nil) != free {
@@ -130,7 +130,7 @@ func TestSuspendedPOPResumes(t *testing.T) {
 	first.Counts["b"] = 7
 	first.Rates = map[AppRegion]float64{{"", "sa"}: 3}
 	r.Learn(first, noon)
-	late := noon.Add(Lease + time.Second)
+	late := noon.Add(ReportLifetime + time.Second)
 	if got := r.Reported(late); len(got) != 0 || r.all("a") != 0 || r.all("b") != 0 {
 		t.Errorf("%+v count after the lease: %d, %d", got, r.all("a"), r.all("b"))
 	}
@@ -158,7 +158,7 @@ func TestSuspendedPOPResumes(t *testing.T) {
 func TestLateReport(t *testing.T) {
 	r := newRouter(snapshot("sa", backend("a", "sa")))
 	r.Learn(peerReport(1, noon, "a", 5), noon)
-	late := noon.Add(Lease + time.Second)
+	late := noon.Add(ReportLifetime + time.Second)
 	r.Learn(peerReport(2, noon, "a", 50), late)
 	if r.all("a") != 0 {
 		t.Errorf("%d count, of a POP whose last word is old", r.all("a"))

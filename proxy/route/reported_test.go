@@ -18,7 +18,7 @@ func TestReported(t *testing.T) {
 	rep.Rates = map[AppRegion]float64{{Region: geo.Region("sa")}: 2, {Region: geo.Region("us")}: 3}
 	r.Learn(rep, noon)
 	r.Learn(Report{POP: "eu", Incarnation: 5, Seq: 1, At: noon.Add(time.Second), Counts: map[string]int64{"a": 1, "b": 2}}, noon.Add(time.Second))
-	got := r.Reported(noon.Add(Lease))
+	got := r.Reported(noon.Add(ReportLifetime))
 	if len(got) != 2 || got[0].POP != "eu" || got[1].POP != "us" {
 		t.Fatalf("%+v, want eu and us", got)
 	}
@@ -32,7 +32,7 @@ func TestReported(t *testing.T) {
 	if r.all("a") != 8 {
 		t.Errorf("%d connections, want 8", r.all("a"))
 	}
-	if got := r.Reported(noon.Add(Lease + time.Millisecond)); len(got) != 1 || got[0].POP != "eu" {
+	if got := r.Reported(noon.Add(ReportLifetime + time.Millisecond)); len(got) != 1 || got[0].POP != "eu" {
 		t.Errorf("after the lease of us: %+v", got)
 	}
 	if r.all("a") != 1 {

@@ -80,7 +80,7 @@ func TestWhenAnIdleBackendIsReportedAsBusy(t *testing.T) {
 			m.tell(0, 1, 2)
 			began := m.now
 			m.routers[0].load("b0", 1)
-			for m.routers[1].Slots.Get("b0").Stats().Others == 0 && m.now.Sub(began) < Lease {
+			for m.routers[1].Slots.Get("b0").Stats().Others == 0 && m.now.Sub(began) < ReportLifetime {
 				m.pass(UrgentEvery)
 			}
 			if took := m.now.Sub(began); took < c.from || took > c.to {

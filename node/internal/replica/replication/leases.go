@@ -39,12 +39,11 @@ func (r *Replication) exchangeLeases(ctx context.Context) {
 		for _, m := range messages {
 			r.Send(m.To, lenders.nextKey(m.To), m.Encode())
 		}
-		if timer.Stop(); !next.IsZero() {
+		timer.Stop()
+		if !next.IsZero() {
 			timer.Reset(time.Until(next))
 		}
-		pause := min(max(4*time.Since(began), minLeasePause), leases.Interval)
-		router.Waitlist().ServeNow()
-		sleep.For(ctx, pause)
+		sleep.For(ctx, min(max(4*time.Since(began), minLeasePause), leases.Interval))
 	}
 }
 

@@ -62,7 +62,7 @@ func TestReportsGoOnAfterAStall(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		<-peers.reports
 		resumed := time.Now()
-		if <-peers.reports; time.Since(resumed) >= route.Lease {
+		if <-peers.reports; time.Since(resumed) >= route.ReportLifetime {
 			t.Errorf("the next report comes after %s", time.Since(resumed))
 		}
 	})

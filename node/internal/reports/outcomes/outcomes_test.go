@@ -101,7 +101,7 @@ func TestReportsCarryFailuresAndNothingIfIdle(t *testing.T) {
 	if got := m.Failing(now); len(got) != 1 || got[0] != f {
 		t.Errorf("got %+v, want %+v", got, f)
 	}
-	if got := m.Failing(now.Add(route.Lease + time.Second)); len(got) > 0 {
+	if got := m.Failing(now.Add(route.ReportLifetime + time.Second)); len(got) > 0 {
 		t.Errorf("a silent POP still has the failures %+v", got)
 	}
 	if idle := send(report{}, "eu", 2, sender, receiver); len(idle.Notes) > 0 {
@@ -267,7 +267,7 @@ func TestClientsOfASilentPOPAreRememberedThroughACrash(t *testing.T) {
 			var running sync.WaitGroup
 			running.Go(func() { k.Keep(t.Context()) })
 			t.Cleanup(running.Wait)
-			time.Sleep(route.Lease + 2*keepInterval)
+			time.Sleep(route.ReportLifetime + 2*keepInterval)
 			return k
 		}
 		start(map[string]uint64{"busy": 5, "idle": 0, "forgotten": 5, "back": 5}, "busy", "idle", "forgotten", "back")

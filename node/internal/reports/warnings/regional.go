@@ -117,3 +117,19 @@ func backendsInUse(all iter.Seq[*mesh.Backend]) map[string][]*mesh.Backend {
 	}
 	return byApp
 }
+
+// shrinkRemedy says how the mesh gets within fanout_limit. It names the silent POPs if they are the cause.
+func shrinkRemedy(v *view) string {
+	const raise = "raise fanout_limit on all POPs"
+	silent := slices.Clone(v.pops.Missing)
+	for _, p := range v.pops.Peers {
+		if !p.Alive {
+			silent = append(silent, p.Name)
+		}
+	}
+	if len(silent) < v.Size.Excess() {
+		return raise
+	}
+	slices.Sort(silent)
+	return fmt.Sprintf(`POPs that do not answer count too (%s), so run "edgeproxy pop forget" for those that are gone, or %s`, Names(silent), raise)
+}
