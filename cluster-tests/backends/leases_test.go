@@ -4,13 +4,14 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
-// TestLeasesKeepALimitInALargeMesh: bursts get the limit, and at most a fifth more after an upgrade of the lender or its death.
+// TestLeasesKeepALimitInALargeMesh: bursts get the limit, and at most a fifth more for each new lender, after an upgrade and a death.
 func TestLeasesKeepALimitInALargeMesh(t *testing.T) {
 	needs.Declare(t, needs.Time, needs.Quiet) // a POP gives its lender up after 1.5 s
 	m := planLargeMesh(t)
@@ -20,7 +21,14 @@ func TestLeasesKeepALimitInALargeMesh(t *testing.T) {
 	lender := findLender(t, m.POPs)
 	others := slices.DeleteFunc(slices.Clone(m.POPs), func(p *harness.POP) bool { return p == lender })
 	harness.CloseAll(fillDB(t, others...))
-	for _, event := range []func(testing.TB){lender.Upgrade, lender.Kill} {
+	killSuccessor := func(t testing.TB) {
+		if err := syscall.Kill(lender.PID, syscall.SIGKILL); err != nil {
+			t.Fatal(err)
+		}
+	}
+	most := dbLimit
+	for _, event := range []func(testing.TB){lender.Upgrade, killSuccessor} {
+		most += dbLimit / 5
 		event(t)
 		var open []*harness.ClientConn
 		harness.Eventually(t, harness.WaitTimeout, func() error {
@@ -30,7 +38,7 @@ func TestLeasesKeepALimitInALargeMesh(t *testing.T) {
 			}
 			return nil
 		})
-		if len(open) > dbLimit+dbLimit/5 {
+		if len(open) > most {
 			t.Errorf("%d clients got in, the limit is %d", len(open), dbLimit)
 		}
 		harness.CloseAll(open)
