@@ -14,11 +14,12 @@ const (
 	fullTime = 2 * Interval
 )
 
-// Lease is what picks see of this POP's lease at one backend. The zero value has no slots. It takes no lock.
+// Lease holds this POP's ceiling at one backend, and counts the picks that ask for it. The zero value has a ceiling of 0.
+// It is safe for concurrent use, and takes no lock.
 type Lease struct {
 	ceiling   atomic.Int64
 	missed    atomic.Int64 // picks without a slot in the current Interval
-	isWanted  atomic.Bool  // since the last call of Renew
+	isWanted  atomic.Bool  // since the last call of TakeWant
 	fullUntil atomic.Int64 // unix ns
 }
 
@@ -32,11 +33,11 @@ func (l *Lease) Freeze(ceiling int64) { l.ceiling.Store(ceiling) }
 // Want records that a pick has chosen the backend, and reports whether that is news.
 func (l *Lease) Want() bool { return !l.isWanted.Load() && !l.isWanted.Swap(true) }
 
-// IsWanted reports whether Want was called since the last call of Renew.
+// IsWanted reports whether Want was called since the last call of TakeWant.
 func (l *Lease) IsWanted() bool { return l.isWanted.Load() }
 
-// Forget undoes Want for a backend that is no longer leased.
-func (l *Lease) Forget() { l.isWanted.CompareAndSwap(true, false) }
+// TakeWant returns IsWanted, and resets it. It changes nothing in a lease that is not wanted.
+func (l *Lease) TakeWant() bool { return l.isWanted.CompareAndSwap(true, false) }
 
 // Miss records that a client waits for a slot, which each one does once in an Interval. It reports whether it is the first.
 func (l *Lease) Miss() bool { return l.missed.Add(1) == 1 }

@@ -12,9 +12,9 @@ const turnTime = 500 * time.Millisecond
 // unsureSlots returns how many slots a lender risks while POPs may hold slots that it does not know.
 func unsureSlots(limit int64) int64 { return max(limit/5, 1) }
 
-// Supply is what a lender knows of a backend, beside its ledger.
+// Supply has the facts about a backend that Divide needs and the ledger lacks.
 type Supply struct {
-	Limit  int64
+	Limit  int64 // the hard limit, less its margin
 	Beside int64 // connections of the POPs that the ledger lacks, by their reports
 	IsSure bool  // no POP can hold slots of an earlier lender without having said so
 }

@@ -21,7 +21,7 @@ const (
 	maxLedgers = 1 << 17
 )
 
-// Router is what an Exchange asks about backends and POPs.
+// Router gives an Exchange the rows of backends and the reports of other POPs. Its methods must not call the Exchange.
 type Router interface {
 	// Backend returns a backend that has a hard limit and takes clients.
 	Backend(id string) (_ Backend, exists bool)
@@ -228,7 +228,6 @@ func (x *Exchange) wantLocked(ids []string, now time.Time) {
 // borrowLocked tells the lenders what they have to know, and reports whether any lease has clients.
 func (x *Exchange) borrowLocked(isRound bool, now time.Time) (hasClients bool) {
 	for id, b := range x.borrowed {
-		b.lease.isWanted.Store(false)
 		backend, exists := x.router.Backend(id)
 		if !exists || !backend.IsLeased || backend.Slots.Lease() != b.lease {
 			if last := b.end(); b.lender != "" {

@@ -42,9 +42,8 @@ func (r *reports) changesLocked(rep *Reporter, d *division, now time.Time) (chan
 		if hasRivals {
 			measure = min(softLimit, load)
 		}
-		target := table.target(s.ID)
 		changes = append(changes, change{
-			id: s.ID, n: n, share: delta / softLimit, isLeased: target != nil && target.isLeased(),
+			id: s.ID, n: n, share: delta / softLimit, isLeased: table.isBackendLeased(s.ID),
 			small:  delta < max(1, minShare*measure) && now.Sub(last.at) < reportSmallAfter,
 			large:  mayBeEarly && hasRivals && 2*delta >= load && r.estimate.rateAt(s) < maxEarlyRate,
 			urgent: delta*pops > reportUrgent*max(1, room+delta),

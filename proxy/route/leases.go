@@ -25,14 +25,14 @@ const (
 	allApps = math.MaxInt32
 )
 
-// leasing says which limits leases keep. Picks read it.
+// leasing decides which apps get their slots from a lender, and has the exchange that asks for them. Picks read it without a lock.
 type leasing struct {
-	below     atomic.Int64 // those of the apps with fewer slots; 0 for none
+	below     atomic.Int64 // an app is leased if it has fewer slots than this; 0: no app is
 	isRetired atomic.Bool  // see Router.Retire
 	exchange  *leases.Exchange
 }
 
-// setBelow changes which limits leases keep.
+// setBelow sets below, and wakes the exchange if that is a change.
 func (l *leasing) setBelow(slots int64) {
 	if l.below.Swap(slots) != slots && l.exchange != nil {
 		l.exchange.Wake()
@@ -93,6 +93,12 @@ func (t *Target) isLeased() bool {
 // isLeased reports whether this POP gets the slots of an app from a lender.
 func (t *Table) isLeased(app string) bool { return t.hasTarget(app, (*Target).isLeased) }
 
+// isBackendLeased reports whether this POP gets the slots of a backend from a lender.
+func (t *Table) isBackendLeased(id string) bool {
+	target := t.target(id)
+	return target != nil && target.isLeased()
+}
+
 // lease returns the lease of a backend for reading only.
 func (s *Slot) lease() *leases.Lease { return &s.readUsage().lease }
 
@@ -104,7 +110,8 @@ func (t *Target) leaseCeiling() int64 {
 	return t.Slot.lease().Ceiling()
 }
 
-// retiredCeiling returns the ceiling of a process that drains. The lender takes its reserve for free, so it keeps only an equal share.
+// retiredCeiling returns the ceiling of a process that drains. The lender lends its reserve to other POPs. So beyond its
+// open connections it keeps only an equal share, and at most a fifth of the limit.
 func (t *Target) retiredCeiling(pops int64) int64 {
 	open := t.Slot.Connections()
 	return min(max(t.leaseCeiling(), open+1), open+max(t.hardLimit/max(pops, 5), 1), t.hardLimit)
@@ -201,10 +208,9 @@ func (b *borrower) RenewLeases(incarnation uint64, peers []leases.Candidate, now
 	self := leases.Candidate{Name: t.Snapshot.Self.Node, Region: string(t.Snapshot.Self.Region)}
 	view := leases.View{Self: self, Incarnation: incarnation, Peers: peers, Regions: b.regions, Likely: b.likely}
 	for _, s := range b.slots.inUse() {
-		if target := t.target(s.ID); target != nil && target.isLeased() && (s.Connections() > 0 || s.lease().IsWanted()) {
+		hasClients := s.lease().TakeWant() || s.Connections() > 0
+		if hasClients && t.isBackendLeased(s.ID) {
 			view.InUse = append(view.InUse, s.ID)
-		} else {
-			s.lease().Forget()
 		}
 	}
 	messages, next := leasing.exchange.Renew(view, now)

@@ -39,12 +39,12 @@ func CheckLeft(db string, drain time.Duration, isSocketActivated bool) error {
 	if err != nil {
 		return nil
 	}
-	boot, _ := os.ReadFile(bootID)
-	info, err := os.Stat(leftFile(db))
-	restarted := err == nil && isContainer() && time.Since(info.ModTime()) < drain+restartTime
 	if isSocketActivated {
 		return fmt.Errorf("%w; each client starts it until you disable and stop its socket units, or to join again delete %s", ErrLeft, leftFile(db))
 	}
+	boot, _ := os.ReadFile(bootID)
+	info, err := os.Stat(leftFile(db))
+	restarted := err == nil && isContainer() && time.Since(info.ModTime()) < drain+restartTime
 	if restarted || !bytes.Equal(boot, leftIn) {
 		return fmt.Errorf("%w; disable its service or stop its container, or to join again delete %s", ErrLeft, leftFile(db))
 	}

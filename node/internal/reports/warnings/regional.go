@@ -118,7 +118,7 @@ func backendsInUse(all iter.Seq[*mesh.Backend]) map[string][]*mesh.Backend {
 	return byApp
 }
 
-// shrinkRemedy says how the mesh gets within fanout_limit. It names the silent POPs if they are the cause.
+// shrinkRemedy returns the advice for a mesh above fanout_limit. It names the silent POPs if forgetting them would be enough.
 func shrinkRemedy(v *view) string {
 	const raise = "raise fanout_limit on all POPs"
 	silent := slices.Clone(v.pops.Missing)
