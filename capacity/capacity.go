@@ -10,6 +10,7 @@ package capacity
 
 import (
 	"cmp"
+	"maps"
 	"slices"
 	"time"
 )
@@ -34,7 +35,10 @@ type Loss struct {
 
 // Monitor remembers how many backends served each app. The zero value is ready to use. It is not safe
 // for concurrent use.
-type Monitor struct{ apps map[string]*app }
+type Monitor struct {
+	apps   map[string]*app
+	losing map[string]*app // those with a loss
+}
 
 type app struct {
 	samples []sample // of the last minute, with falling counts: only the greatest later ones matter
@@ -46,18 +50,19 @@ type sample struct {
 	count int
 }
 
-// Update updates the losses. serving is the number of serving backends of each app.
+// Update updates the losses. serving has the number of serving backends of some apps. The others keep their numbers.
 func (m *Monitor) Update(serving map[string]int, now time.Time) {
 	if m.apps == nil {
-		m.apps = map[string]*app{}
+		m.apps, m.losing = map[string]*app{}, map[string]*app{}
 	}
-	for name := range serving {
-		if m.apps[name] == nil {
-			m.apps[name] = &app{}
-		}
+	counts := map[string]int{}
+	for name, a := range m.losing {
+		counts[name] = a.loss.Left
 	}
-	for name, a := range m.apps {
-		count := serving[name]
+	maps.Copy(counts, serving)
+	for name, count := range counts {
+		a := cmp.Or(m.apps[name], &app{})
+		m.apps[name] = a
 		before := a.addSample(sample{now, count})
 		switch {
 		case a.loss == nil:
@@ -68,6 +73,10 @@ func (m *Monitor) Update(serving map[string]int, now time.Time) {
 			a.loss, a.samples = nil, []sample{{now, count}}
 		default:
 			a.loss.Left = count
+		}
+		delete(m.losing, name)
+		if a.loss != nil {
+			m.losing[name] = a
 		}
 		if count == 0 && a.loss == nil && before == 0 {
 			delete(m.apps, name)
@@ -98,10 +107,8 @@ func isLoss(before, left int) bool {
 // Losses returns the apps that lacked most of their backends at the last Update, sorted by name. It must not run at the
 // same time as Update.
 func (m *Monitor) Losses() (all []Loss) {
-	for _, a := range m.apps {
-		if a.loss != nil {
-			all = append(all, *a.loss)
-		}
+	for _, a := range m.losing {
+		all = append(all, *a.loss)
 	}
 	slices.SortFunc(all, func(a, b Loss) int { return cmp.Compare(a.App, b.App) })
 	return all

@@ -28,11 +28,7 @@ func TestMonitor(t *testing.T) {
 	} {
 		var m capacity.Monitor
 		for i, n := range c.serving {
-			serving := map[string]int{"other": 5}
-			if n > 0 { // an app without backends is not in the snapshot
-				serving["web"] = n
-			}
-			m.Update(serving, start.Add(time.Duration(i)*10*time.Second))
+			m.Update(map[string]int{"other": 5, "web": n}, start.Add(time.Duration(i)*10*time.Second))
 		}
 		got := "[]"
 		for _, l := range m.Losses() {

@@ -41,7 +41,7 @@ type answer struct {
 
 // answer answers a question about a name in zone z.
 func (x *index) answer(q question, z *zone, r ranker, now time.Time) answer {
-	e := x.names[dns.CanonicalName(q.name)]
+	e := x.find(dns.CanonicalName(q.name))
 	if e == nil {
 		return answer{rcode: dns.RcodeNameError, authority: []dns.RR{x.soa(z)}}
 	}
@@ -196,7 +196,7 @@ func (x *index) serviceRecords(e *entry, q question, r ranker, now time.Time) (r
 	ranked := r.Rank(e.routeQuery(q, r), "", min(maxServices, q.maxSize/minSize+1))
 	weights, size := srvWeights(ranked), 0
 	for i, b := range ranked {
-		target := x.backendNames[b.Backend.ID]
+		target := x.nameOf(b.Backend.ID, wordBackends)
 		if target == "" || b.Backend.At != "" {
 			continue // it has no name of its own, or only a POP can reach it
 		}

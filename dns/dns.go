@@ -92,17 +92,16 @@ type Config struct {
 
 // Server answers DNS queries about the mesh.
 type Server struct {
-	mesh        Mesh
-	log         zerolog.Logger
-	forwarder   *forwarder // nil if nothing is forwarded
-	overlay     []netip.Prefix
-	zones       []*zone // the first is the domain's, the others are the reverse zones of the overlay
-	metrics     metrics
-	limiter     rateLimiter
-	panicLog    zerolog.Logger // sampled
-	index       atomic.Pointer[index]
-	indexMu     sync.Mutex // held while an index is built
-	nextIndexAt time.Time  // earliest time of the next build; guarded by indexMu
+	mesh      Mesh
+	log       zerolog.Logger
+	forwarder *forwarder // nil if nothing is forwarded
+	overlay   []netip.Prefix
+	zones     []*zone // the first is the domain's, the others are the reverse zones of the overlay
+	metrics   metrics
+	limiter   rateLimiter
+	panicLog  zerolog.Logger // sampled
+	index     atomic.Pointer[index]
+	indexMu   sync.Mutex // held while an index is built
 
 	publicZones []*zone
 	frontDoor   FrontDoor
@@ -168,15 +167,8 @@ func (s *Server) zoneOf(name string) *zone {
 	return nil
 }
 
-// After an index was built, the next build waits for indexPauseFactor times as long as the last
-// one took. The wait ends at the latest maxIndexPause after the last build began.
-const (
-	indexPauseFactor = 4
-	maxIndexPause    = 150 * time.Millisecond
-)
-
 // currentIndex returns the index, and builds a new one first if the snapshot or the roster has
-// changed. During a build and the pause after it, other queries get the previous index. Queries
+// changed. During a build, other queries get the previous index. Queries
 // wait only for the very first build.
 func (s *Server) currentIndex(now time.Time) *index {
 	snap, roster := s.mesh.Picture()
@@ -192,12 +184,11 @@ func (s *Server) currentIndex(now time.Time) *index {
 	}
 	defer s.indexMu.Unlock()
 	x = s.index.Load()
-	if x != nil && (now.Before(s.nextIndexAt) || x.snap == snap && x.roster == roster) {
+	snap, roster = s.mesh.Picture() // not older than those of x
+	if x != nil && x.snap == snap && x.roster == roster {
 		return x
 	}
-	start := time.Now()
 	x = newIndex(s.zones, snap, roster, x, now)
 	s.index.Store(x)
-	s.nextIndexAt = now.Add(min((1+indexPauseFactor)*time.Since(start), maxIndexPause))
 	return x
 }

@@ -3,7 +3,9 @@ package dns
 import (
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -77,7 +79,14 @@ func FuzzNames(f *testing.F) {
 		s := newServer(t, newFakeMesh(Roster{POPs: []POP{{Node: id, Region: r, Alive: true, Addrs: parseAddrs("10.50.0.1"), Overlay: parseAddrs("10.50.0.1")}}, Devices: []Device{{Name: app, Addrs: parseAddrs("10.50.0.2")}}},
 			backend(id, app, r, "10.50.1.1:80"), backend("sa-1", "shop", "sa", "10.50.1.2:80")))
 		x := s.currentIndex(noon)
-		for name := range x.names {
+		names := slices.Collect(maps.Keys(x.names))
+		for key := range x.rows.values.All() {
+			prefix, _, _ := strings.Cut(key, "\x01\x00")
+			labels := strings.Split(prefix, "\x01")
+			slices.Reverse(labels)
+			names = append(names, strings.Join(labels, ".")+".")
+		}
+		for _, name := range names {
 			packet := make([]byte, 300)
 			n, err := dns.PackDomainName(name, packet, 0, nil, false)
 			if err != nil {

@@ -3,8 +3,6 @@ package dns
 import (
 	"flag"
 	"net/netip"
-	"slices"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -82,8 +80,7 @@ func newFakeMesh(roster Roster, backends ...mesh.Backend) *fakeMesh {
 
 // setBackends replaces all backends.
 func (p *fakeMesh) setBackends(backends ...mesh.Backend) {
-	s := &mesh.Snapshot{Self: mesh.POP{Node: "sa-1", Region: geo.SA}, Backends: slices.Clone(backends), Services: []mesh.Service{{App: "spare"}}, Positions: map[geo.Region]geo.Vector{}}
-	slices.SortFunc(s.Backends, func(a, b mesh.Backend) int { return strings.Compare(a.ID, b.ID) })
+	s := &mesh.Snapshot{Self: mesh.POP{Node: "sa-1", Region: geo.SA}, Backends: mesh.NewBackends(backends...), Services: []mesh.Service{{App: "spare"}}, Positions: map[geo.Region]geo.Vector{}}
 	for _, r := range []geo.Region{geo.SA, geo.US, geo.EU, geo.AP} {
 		at, _ := geo.RegionPosition(r)
 		s.Positions[r] = at.Vector()

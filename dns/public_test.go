@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/miekg/dns"
 	"github.com/rs/zerolog"
@@ -128,8 +129,8 @@ func TestOnlyInsidersGetInternalNames(t *testing.T) {
 func checkWhoGetsInternalNames(t *testing.T, s *Server) {
 	for from, want := range map[string]int{
 		"127.0.0.1": dns.RcodeSuccess, "192.168.1.1": dns.RcodeSuccess, "198.51.100.7": dns.RcodeSuccess,
-		s.mesh.(*fakeMesh).roster.Load().POPs[0].Addrs[0].String():            dns.RcodeSuccess,
-		s.mesh.(*fakeMesh).router.Snapshot().Backends[0].Addr.Addr().String(): dns.RcodeSuccess,
+		s.mesh.(*fakeMesh).roster.Load().POPs[0].Addrs[0].String():                            dns.RcodeSuccess,
+		backendlist.Of(s.mesh.(*fakeMesh).router.Snapshot().Backends)[0].Addr.Addr().String(): dns.RcodeSuccess,
 		"203.0.113.77": dns.RcodeRefused, "2001:db8::77": dns.RcodeRefused,
 	} {
 		if m, _ := respondTo(t, s, newQuery("shop.internal", dns.TypeA), netip.MustParseAddr(from), true); m.Rcode != want {

@@ -253,7 +253,7 @@ func (s *Server) respond(packet []byte, from netip.Addr, udp bool, now time.Time
 		return s.respondPublic(req, zone, udp && !internal, now)
 	}
 	z := s.zoneOf(dns.CanonicalName(q.Name))
-	if !internal && !s.mayQueryInternal(from, now) {
+	if !internal && !s.mayQueryInternal(from) {
 		z = nil
 	}
 	switch {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/dialer"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -94,9 +95,11 @@ func TestEarlyData(t *testing.T) {
 				r := start(t, impl.make, setup{Config: Config{Tunnels: pop}, targets: targets, port: NewPort()})
 				r.relayUnderTest.(counting).Set(r.port, test.service)
 				snap := snapshot(t, targets)
-				for i := range snap.Backends {
-					snap.Backends[i].At, snap.Backends[i].Through = "other", "other"
-				}
+				backendlist.Edit(&snap.Backends, func(all []mesh.Backend) {
+					for i := range all {
+						all[i].At, all[i].Through = "other", "other"
+					}
+				})
 				r.router.Update(snap, time.Now())
 				c, err := net.Dial("tcp", r.addr.String())
 				if err != nil {

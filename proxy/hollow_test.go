@@ -10,6 +10,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/dialer"
 	"github.com/edgeproxy/edgeproxy/internal/dialer/dialertest"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -26,7 +27,7 @@ func TestWebServerThatRespondsIsNotHollow(t *testing.T) {
 		}
 	})
 	server := startSites(t, setup{targets: b.targets()}).server
-	backend := &server.router.Snapshot().Backends[0]
+	backend := &backendlist.Of(server.router.Snapshot().Backends)[0]
 	server.router.Update(&mesh.Snapshot{Services: []mesh.Service{site(backend.App)}}, time.Now())
 	if server.ClosesAtOnce(t.Context(), backend) {
 		t.Error("the backend counts as hollow")

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
@@ -220,7 +221,7 @@ func TestPHPGetsALongBodyIfItRespondsWithoutAskingForIt(t *testing.T) {
 	service.Buffer = true
 	r := startSites(t, setup{Config: Config{BufferDir: t.TempDir()}, targets: targets}, service)
 	snap := snapshot(t, targets)
-	snap.Backends[0].Files, snap.Backends[0].PHP = "/srv/site", "unix:/run/php.sock"
+	backendlist.Edit(&snap.Backends, func(all []mesh.Backend) { all[0].Files, all[0].PHP = "/srv/site", "unix:/run/php.sock" })
 	r.router.Update(snap, time.Now())
 	r.browser(t, "HTTP/1.1").do(t, "PUT", "/", strings.NewReader(strings.Repeat("x", 100_000))).expect(t, 200, "got 100000")
 }

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/fileheader"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
+	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 func TestCachedIndexKeepsTheRestrictionOfItsFile(t *testing.T) {
@@ -19,7 +21,7 @@ func TestCachedIndexKeepsTheRestrictionOfItsFile(t *testing.T) {
 			r := startSites(t, setup{Config: behindCDN, quiet: true, targets: targets}, cachingService(t, "/*."+kind+" allow=192.0.2.1"))
 			t.Cleanup(func() { r.awaitBackground(t) })
 			withFiles := snapshot(t, targets)
-			withFiles.Backends[0].Files, withFiles.Backends[0].PHP = "/srv/site", php
+			backendlist.Edit(&withFiles.Backends, func(all []mesh.Backend) { all[0].Files, all[0].PHP = "/srv/site", php })
 			r.router.Update(withFiles, time.Now())
 
 			b := r.browser(t, "HTTP/2.0")

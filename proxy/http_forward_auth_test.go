@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/fileheader"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -246,7 +247,7 @@ func TestDirectoryIsALoginServerOnlyWithPHP(t *testing.T) {
 		cfg := Config{Directory: func(*mesh.Backend) http.RoundTripper { return loginScript{} }}
 		r := startSites(t, setup{Config: cfg, targets: targets}, withRoutes(t, site("web"), "/index.php forward_auth=sso"+c.path))
 		snap := snapshot(t, targets)
-		snap.Backends[1].Files, snap.Backends[1].PHP = "/srv/sso", c.php
+		backendlist.Edit(&snap.Backends, func(all []mesh.Backend) { all[1].Files, all[1].PHP = "/srv/sso", c.php })
 		r.router.Update(snap, time.Now())
 		r.browser(t, "HTTP/2.0").get(t, "/index.php", asAnn...).expect(t, c.want, "")
 	}

@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -15,6 +14,7 @@ import (
 	"time"
 
 	routetext "github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/access"
 	"golang.org/x/crypto/bcrypt"
@@ -84,8 +84,7 @@ func TestStrippedPathOfADirectoryGetsItsSlash(t *testing.T) {
 			webBackend(t, "c", saying("app")).of("api")}},
 			withRoutes(t, site("web"), "/ to=docs strip", "/v1/docs to=docs strip", "=/about to=docs strip", "/empty to=empty strip", "/api to=api strip"))
 		snap := *r.router.Snapshot()
-		snap.Backends = slices.Clone(snap.Backends)
-		snap.Backends[0].Files, snap.Backends[1].Files = "/srv/docs", "/srv/empty"
+		backendlist.Edit(&snap.Backends, func(all []mesh.Backend) { all[0].Files, all[1].Files = "/srv/docs", "/srv/empty" })
 		r.router.Update(&snap, time.Now())
 		b := r.browser(t, proto)
 		for path, want := range map[string]string{

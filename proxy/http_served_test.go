@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/fileheader"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -42,9 +43,9 @@ func (f servedFile) start(t *testing.T, route string, caches bool) browser {
 	r := startSites(t, setup{Config: cfg, quiet: true, targets: targets}, service)
 	t.Cleanup(func() { r.awaitBackground(t) })
 	snap := snapshot(t, targets)
-	snap.Backends[0].Files, snap.Backends[0].SPA = "/srv/site", f.isFallback
+	backendlist.Edit(&snap.Backends, func(all []mesh.Backend) { all[0].Files, all[0].SPA = "/srv/site", f.isFallback })
 	if f.implied != "" {
-		snap.Backends[0].PHP = "unix:/run/php.sock"
+		backendlist.Edit(&snap.Backends, func(all []mesh.Backend) { all[0].PHP = "unix:/run/php.sock" })
 	}
 	r.router.Update(snap, time.Now())
 	return r.browser(t, "HTTP/2.0")

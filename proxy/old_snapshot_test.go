@@ -13,13 +13,11 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
-// expectSnapshotCollected gives the router a copy of its snapshot, and waits until the backends of the old one are
-// collected. That includes the snapshot, which points to them.
+// expectSnapshotCollected gives the router a copy of its snapshot, and waits until the old one is collected.
 func (r *relay) expectSnapshotCollected(t *testing.T) {
 	t.Helper()
 	next := *r.router.Snapshot()
-	old := weak.Make(&next.Backends[0])
-	next.Backends = slices.Clone(next.Backends)
+	old := weak.Make(r.router.Snapshot())
 	r.router.Update(&next, time.Now())
 	eventually(t, "the old snapshot is collected", func() bool {
 		runtime.GC()

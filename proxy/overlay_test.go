@@ -13,7 +13,9 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/dialer"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
 	"golang.org/x/sys/unix"
@@ -124,7 +126,7 @@ func TestPickedOnce(t *testing.T) {
 		targets := []target{{id: "far", addr: b.addr}}
 		r := start(t, impl.make, setup{Config: Config{Tunnels: tunnelTo{b.addr}}, targets: targets})
 		snap := snapshot(t, targets)
-		snap.Backends[0].At, snap.Backends[0].Through = "other", "other"
+		backendlist.Edit(&snap.Backends, func(all []mesh.Backend) { all[0].At, all[0].Through = "other", "other" })
 		r.router.Update(snap, time.Now())
 		for range clients {
 			c, err := net.Dial("tcp", r.addr.String())

@@ -33,10 +33,10 @@ func (c *Checksum) Update(img *Image) {
 	c.rest = 0
 	for i, part := range img.tables() {
 		other := &c.others[i]
-		if isOfBackends(part.table.Name) {
+		if part.table.isOfBackends() {
 			for _, row := range *part.rows {
 				hash := hashRow(part.table.Name, row)
-				c.byBackend[hashRow("", row[:1])] += hash
+				c.byBackend[hashRow("", []any{part.table.backendOf(row)})] += hash
 				c.backends += hash
 			}
 		} else if !same.Slice(other.rows, *part.rows) {

@@ -67,7 +67,7 @@ func (s *Scan) readTableLocked(ctx context.Context, t Table, limit int) (n int, 
 		if err != nil || query == "" {
 			return 0, err
 		}
-		if s.rows, err = s.conn.QueryContext(context.WithoutCancel(ctx), query); err != nil { // it outlives this step
+		if s.rows, err = s.conn.QueryContext(context.WithoutCancel(ctx), query+t.part); err != nil { // it outlives this step
 			return 0, err
 		}
 	}

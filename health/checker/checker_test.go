@@ -89,13 +89,13 @@ func within(t *testing.T, c *Checker, id string, up bool, most time.Duration) ti
 	t.Helper()
 	began := time.Now()
 	for {
-		if s, ok := c.States()[id]; ok && s.Up == up {
+		if s, ok := c.states()[id]; ok && s.Up == up {
 			return time.Since(began)
 		}
 		select {
 		case <-c.Changed():
 		case <-time.After(most - time.Since(began)):
-			t.Fatalf("%s is not up=%v after %v: %+v", id, up, most, c.States()[id])
+			t.Fatalf("%s is not up=%v after %v: %+v", id, up, most, c.states()[id])
 		}
 	}
 }
@@ -113,12 +113,12 @@ func TestChecks(t *testing.T) {
 		if took := within(t, c, "b1", false, 10*time.Second); took > 6500*time.Millisecond {
 			t.Errorf("down after %v, want an interval and two quick checks at most", took)
 		}
-		if s := c.States()["b1"]; s.Why != "connection refused" {
+		if s := c.states()["b1"]; s.Why != "connection refused" {
 			t.Errorf("why: %q", s.Why)
 		}
 		n.set(a.Addr.String(), errHang)
 		time.Sleep(10 * time.Second)
-		if s := c.States()["b1"]; s.Up || s.Why != "no answer within 2s" {
+		if s := c.states()["b1"]; s.Up || s.Why != "no answer within 2s" {
 			t.Errorf("%+v", s)
 		}
 		n.set(a.Addr.String(), nil)
@@ -162,14 +162,14 @@ func TestAssign(t *testing.T) {
 		a, b := target(1), target(2)
 		b.Start = health.State{Known: true, Since: time.Now(), Why: "another POP said so"}
 		c.Assign([]Target{a, b})
-		if s := c.States()["b2"]; s.Up || !s.Known {
+		if s := c.states()["b2"]; s.Up || !s.Known {
 			t.Errorf("%+v, want what the mesh knew of it", s)
 		}
 		within(t, c, "b2", true, 10*time.Second) // after two successes
 		within(t, c, "b1", true, 2*time.Second)
-		since := c.States()["b1"].Since
+		since := c.states()["b1"].Since
 		c.Assign([]Target{a})
-		if s := c.States(); len(s) != 1 || !s["b1"].Since.Equal(since) {
+		if s := c.states(); len(s) != 1 || !s["b1"].Since.Equal(since) {
 			t.Errorf("%+v", s)
 		}
 		left := n.count(b.Addr.String())
@@ -180,7 +180,7 @@ func TestAssign(t *testing.T) {
 		moved := target(3)
 		moved.ID = "b1"
 		c.Assign([]Target{moved})
-		if s := c.States(); len(s) != 0 {
+		if s := c.states(); len(s) != 0 {
 			t.Errorf("%+v of an address that was never asked", s)
 		}
 		within(t, c, "b1", true, 2*time.Second)
@@ -195,7 +195,7 @@ func TestLackOfOurOwn(t *testing.T) {
 		within(t, c, "b1", true, 2*time.Second)
 		n.set(a.Addr.String(), syscall.EMFILE)
 		time.Sleep(time.Minute)
-		if s := c.States()["b1"]; !s.Up || c.Failed.Load() != 0 {
+		if s := c.states()["b1"]; !s.Up || c.Failed.Load() != 0 {
 			t.Errorf("%+v, %d failed", s, c.Failed.Load())
 		}
 	})
@@ -214,13 +214,13 @@ func TestManyThatHang(t *testing.T) {
 		c.Assign(all)
 		time.Sleep(15 * time.Second)
 		up := 0
-		for _, s := range c.States() {
+		for _, s := range c.states() {
 			if s.Up {
 				up++
 			}
 		}
-		if up != 200 || len(c.States()) != 300 {
-			t.Errorf("%d of %d are up, want 200 of 300", up, len(c.States()))
+		if up != 200 || len(c.states()) != 300 {
+			t.Errorf("%d of %d are up, want 200 of 300", up, len(c.states()))
 		}
 		if n.most > 2*maxRunning {
 			t.Errorf("%d checks at once", n.most)
@@ -280,18 +280,31 @@ func TestGrace(t *testing.T) {
 			for _, err := range []error{nil, syscall.ECONNREFUSED, nil, syscall.ECONNREFUSED, nil} { // each restart has the whole time
 				n.set(managers, err)
 				for range 8 {
-					if time.Sleep(time.Second + 10*time.Millisecond); !c.States()["b1"].Up {
+					if time.Sleep(time.Second + 10*time.Millisecond); !c.states()["b1"].Up {
 						t.Fatalf("%s: down during a restart", name)
 					}
 				}
 			}
 			n.set(managers, syscall.ECONNREFUSED)
 			time.Sleep(tc.upUntil)
-			before := c.States()["b1"].Up
+			before := c.states()["b1"].Up
 			tc.then(c, n)
-			if time.Sleep(2100 * time.Millisecond); !before || c.States()["b1"].Up {
-				t.Errorf("%s: up after %s: %v, and 2 s later: %v", name, tc.upUntil, before, c.States()["b1"].Up)
+			if time.Sleep(2100 * time.Millisecond); !before || c.states()["b1"].Up {
+				t.Errorf("%s: up after %s: %v, and 2 s later: %v", name, tc.upUntil, before, c.states()["b1"].Up)
 			}
 		})
 	}
+}
+
+// states returns the states of the backends that have been checked.
+func (c *Checker) states() map[string]health.State {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	all := map[string]health.State{}
+	for id, b := range c.backends {
+		if b.state.Known {
+			all[id] = b.state
+		}
+	}
+	return all
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/internal/outlier"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
@@ -29,7 +30,7 @@ func backend(id, app string, region geo.Region) mesh.Backend {
 
 // newPOP has the near backend a and the far backend b of the app web, unless change says otherwise.
 func newPOP(change func(*mesh.Snapshot)) *pop {
-	snap := &mesh.Snapshot{Self: mesh.POP{Node: "eu-1", Region: "eu"}, Backends: []mesh.Backend{backend("a", "web", "eu"), backend("b", "web", "us")}}
+	snap := &mesh.Snapshot{Self: mesh.POP{Node: "eu-1", Region: "eu"}, Backends: mesh.NewBackends(backend("a", "web", "eu"), backend("b", "web", "us"))}
 	if change != nil {
 		change(snap)
 	}
@@ -115,10 +116,16 @@ func TestComparisonsAreRateLimited(t *testing.T) {
 
 func TestWhichBackendsAreNeverCompared(t *testing.T) {
 	for name, change := range map[string]func(*mesh.Snapshot){
-		"the other is drained": func(s *mesh.Snapshot) { s.Backends[1].Draining = true },
-		"with --checks":        func(s *mesh.Snapshot) { s.Backends[0].Checks = mesh.ChecksPrimary },
+		"the other is drained": func(s *mesh.Snapshot) {
+			backendlist.Edit(&s.Backends, func(all []mesh.Backend) { all[1].Draining = true })
+		},
+		"with --checks": func(s *mesh.Snapshot) {
+			backendlist.Edit(&s.Backends, func(all []mesh.Backend) { all[0].Checks = mesh.ChecksPrimary })
+		},
 		"the other is a fallback": func(s *mesh.Snapshot) {
-			s.Backends[1].App, s.Services = "sorry", []mesh.Service{{App: "web", Fallback: "sorry"}}
+			backendlist.Edit(&s.Backends, func(all []mesh.Backend) {
+				all[1].App, s.Services = "sorry", []mesh.Service{{App: "web", Fallback: "sorry"}}
+			})
 		},
 	} {
 		if newPOP(change).doubt("a", client) != nil {
@@ -148,7 +155,7 @@ func TestServedVisitorsOutweighChecks(t *testing.T) {
 }
 
 func TestAtMostHalfOfAnAppIsEjected(t *testing.T) {
-	p := newPOP(func(s *mesh.Snapshot) { s.Backends = append(s.Backends, backend("c", "web", "us")) })
+	p := newPOP(func(s *mesh.Snapshot) { backendlist.Add(&s.Backends, backend("c", "web", "us")) })
 	second := p.doubt("b", client)
 	second.Fail(false)
 	if p.eject("a") == nil || p.Eject(second, outlier.Reason{}, p.backend("c"), p.now) != nil {
@@ -160,7 +167,9 @@ func TestAtMostHalfOfAnAppIsEjected(t *testing.T) {
 }
 
 func TestOutlierIsNoLastResortWhileItsWitnessIsOnlyFull(t *testing.T) {
-	p := newPOP(func(s *mesh.Snapshot) { s.Backends[1].HardLimit = 1 })
+	p := newPOP(func(s *mesh.Snapshot) {
+		backendlist.Edit(&s.Backends, func(all []mesh.Backend) { all[1].HardLimit = 1 })
+	})
 	p.pick() // binds the client to a
 	p.eject("a")
 	if first, second := p.pick(), p.pick(); first != "b" || second != "" {
@@ -176,7 +185,8 @@ func TestOutlierIsNoLastResortWhileItsWitnessIsOnlyFull(t *testing.T) {
 
 func TestOutlierComesBeforeTheFallback(t *testing.T) {
 	p := newPOP(func(s *mesh.Snapshot) {
-		s.Backends, s.Services = append(s.Backends, backend("c", "sorry", "eu")), []mesh.Service{{App: "web", Fallback: "sorry"}}
+		backendlist.Add(&s.Backends, backend("c", "sorry", "eu"))
+		s.Services = []mesh.Service{{App: "web", Fallback: "sorry"}}
 	})
 	p.eject("a")
 	p.router.Judge([]route.HealthStatus{{Backend: "b", Down: true}}, p.now)
@@ -190,7 +200,9 @@ func TestWhatEndsAnEjection(t *testing.T) {
 		"backend enable":      func(p *pop) { p.router.Readmit("a") },
 		"the setting":         func(p *pop) { p.SetEnabled(false) },
 		"the witness is down": func(p *pop) { p.router.Judge([]route.HealthStatus{{Backend: "b", Down: true}}, p.now) },
-		"the backend is gone": func(p *pop) { p.router.Update(&mesh.Snapshot{Backends: p.router.Snapshot().Backends[1:]}, p.now) },
+		"the backend is gone": func(p *pop) {
+			p.router.Update(&mesh.Snapshot{Backends: mesh.NewBackends(backend("b", "web", "us"))}, p.now)
+		},
 	} {
 		p := newPOP(nil)
 		e := p.eject("a")
@@ -205,7 +217,9 @@ func TestWhatEndsAnEjection(t *testing.T) {
 }
 
 func TestOutlierReturnsWithASlowStart(t *testing.T) {
-	p := newPOP(func(s *mesh.Snapshot) { s.Backends[1].Region = "eu" })
+	p := newPOP(func(s *mesh.Snapshot) {
+		backendlist.Edit(&s.Backends, func(all []mesh.Backend) { all[1].Region = "eu" })
+	})
 	p.Readmit(p.eject("a"), p.now)
 	for range 100 {
 		p.router.PickUnbound(query, route.Only{}, nil, p.now, 0)

@@ -116,7 +116,7 @@ func (k *keySearch) awaitsBackend() bool {
 	if k.bound == "" || k.isOverdue || k.asked.SkipsNews || k.asked.IsTCP && k.asked.NoQueue {
 		return false
 	}
-	lacksVerdict := k.table.withheld[k.bound] == Unchecked && !k.router.Slots.Get(k.bound).health.IsDown()
+	lacksVerdict := k.table.withheld.Get(k.bound) == Unchecked && !k.router.Slots.Get(k.bound).health.IsDown()
 	since := max(k.boundAt, k.router.removals.knownSince())
 	return (lacksVerdict || k.isBackendLate()) && k.s.now.UnixMilli()-since < maxLateness.Milliseconds()
 }

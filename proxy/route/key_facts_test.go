@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/sticky"
 )
@@ -88,8 +89,7 @@ func TestRequestWhoseWaitIsOverLeavesItsKeyAtALateBackend(t *testing.T) {
 func TestKeyThatLosesItsBackendStaysInThatRegion(t *testing.T) {
 	p := newKeyedPOP(time.Hour, nil, fourBackends...)
 	snap := *p.Snapshot()
-	snap.Backends = slices.Clone(snap.Backends)
-	snap.Backends[0].Region, snap.Backends[0].Draining, snap.Backends[1].Region = "us", true, "us"
+	backendlist.Edit(&snap.Backends, func(all []mesh.Backend) { all[0].Region, all[0].Draining, all[1].Region = "us", true, "us" })
 	p.Update(&snap, p.now)
 	for room := range 20 {
 		p.keys.Bind(affinitykey.Key{Service: "web", Hash: roomQuery(room).Key}, "", "web-1", p.now)
@@ -102,8 +102,8 @@ func TestKeyThatLosesItsBackendStaysInThatRegion(t *testing.T) {
 func TestAddressThatLosesItsBackendStaysNear(t *testing.T) {
 	p := newKeyedPOP(time.Hour, nil, fourBackends...)
 	snap := *p.Snapshot()
-	snap.Backends, snap.Services = slices.Clone(snap.Backends), slices.Clone(snap.Services)
-	snap.Backends[0].Region, snap.Backends[1].Region = "us", "us"
+	snap.Services = slices.Clone(snap.Services)
+	backendlist.Edit(&snap.Backends, func(all []mesh.Backend) { all[0].Region, all[1].Region = "us", "us" })
 	snap.Services[0].AffinityKey, snap.Services[0].EndConnections = "address", mesh.EndConnections{Down: true, Drained: true}
 	p.Update(&snap, p.now)
 	for i := range byte(20) {

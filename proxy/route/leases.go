@@ -3,7 +3,6 @@ package route
 import (
 	"fmt"
 	"math"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -14,8 +13,6 @@ import (
 // lending, and this file connects it with picks and reports.
 
 const (
-	// maxLikely is the number of backends at which an idle POP keeps a reserve.
-	maxLikely = 64
 	// minLeasingPOPs is the size from which even a full mesh leases the slots of an app that has fewer slots than POPs.
 	// Claims outlast short requests, so most of those slots would be idle while requests fail.
 	minLeasingPOPs = 6
@@ -59,30 +56,19 @@ func (d *division) leasedBelow() int64 {
 	return 0
 }
 
-// countSlots returns Target.appSlots for each entry of layout.appRegions. It reads only rows, so that all POPs agree.
+// countSlots returns Target.appSlots for an app. It reads only rows, so that all POPs agree.
 // Guests need divided limits, so an app that takes them counts as having many slots.
-func (t *Table) countSlots() []int32 {
-	l := t.layout
-	inRegion := make([]int64, len(l.appRegions))
-	for i := range t.Snapshot.Backends {
-		if b := &t.Snapshot.Backends[i]; b.HardLimit > 0 && b.Routable() {
-			inRegion[l.appRegionOf[i]] += min(b.HardLimit, manySlots)
+func (t *Table) countSlots(app string, settings appSettings) int32 {
+	if settings.isRegional {
+		return manySlots
+	}
+	var slots int64
+	for b := range t.Snapshot.Backends.OfApp(app) {
+		if b.Routable() {
+			slots = min(slots+b.HardLimit, manySlots)
 		}
 	}
-	byApp := map[string]int64{}
-	for i, n := range inRegion {
-		if n > 0 {
-			byApp[l.appRegions[i].App] += n
-		}
-	}
-	for _, app := range t.regional {
-		byApp[app] = manySlots
-	}
-	slots := make([]int32, len(l.appRegions))
-	for i, home := range l.appRegions {
-		slots[i] = int32(min(byApp[home.App], manySlots))
-	}
-	return slots
+	return int32(slots)
 }
 
 // isLeased reports whether this POP gets its slots at the target from a lender.
@@ -171,16 +157,7 @@ type borrower struct {
 	table    tableView
 	estimate *estimate
 
-	// Only RenewLeases uses these.
-	scanned         leaseScan
-	regions, likely []string
-}
-
-// leaseScan has all that borrower.regions and likely depend on.
-type leaseScan struct {
-	table *Table
-	below int64
-	peers int
+	needs leaseNeeds // only RenewLeases uses it
 }
 
 // LeasesDue returns a channel that has a value if RenewLeases should be called early. It is for one receiver.
@@ -197,16 +174,9 @@ func (b *borrower) ReceiveLeases(from string, m leases.Message, now time.Time) {
 // RenewLeases is leases.Exchange.Renew, and gives new slots to the queues. peers are the live POPs that can lend. It is for one goroutine.
 func (b *borrower) RenewLeases(incarnation uint64, peers []leases.Candidate, now time.Time) ([]leases.Outgoing, time.Time) {
 	t, leasing := b.table.Load(), &b.slots.used.leasing
-	var scan leaseScan
-	if below := leasing.below.Load(); below > 0 {
-		scan = leaseScan{t, below, len(peers)}
-	}
-	if scan != b.scanned {
-		b.scanned = scan
-		b.regions, b.likely = scan.find()
-	}
+	b.needs.update(t, leasing.below.Load(), len(peers))
 	self := leases.Candidate{Name: t.Snapshot.Self.Node, Region: string(t.Snapshot.Self.Region)}
-	view := leases.View{Self: self, Incarnation: incarnation, Peers: peers, Regions: b.regions, Likely: b.likely}
+	view := leases.View{Self: self, Incarnation: incarnation, Peers: peers, Regions: b.needs.regions, Likely: b.needs.likely}
 	for _, s := range b.slots.inUse() {
 		hasClients := s.lease().TakeWant() || s.Connections() > 0
 		if hasClients && t.isBackendLeased(s.ID) {
@@ -218,41 +188,6 @@ func (b *borrower) RenewLeases(incarnation uint64, peers []leases.Candidate, now
 		b.estimate.waitlist.ServeNow()
 	}
 	return messages, next
-}
-
-// find returns the regions that need a lender, and the leased backends that a first client is likely to get. Those are
-// the ones in this POP's region. For an app without any, they are the far ones that have two slots for each POP.
-//
-// A region needs a lender even while its limits are divided. A drain can change that at once, and a new lender is unsure.
-func (scan leaseScan) find() (regions, likely []string) {
-	if scan.below == 0 {
-		return nil, nil
-	}
-	t, home := scan.table, scan.table.Snapshot.Self.Region
-	var further []string // after the first of each app
-	hasReserve := map[string]bool{}
-	for i := range t.targets {
-		b := t.targets[i].Backend
-		if b == nil || b.HardLimit == 0 || t.targets[i].isCountedAtPOP {
-			continue
-		}
-		if !slices.Contains(regions, string(b.Region)) {
-			regions = append(regions, string(b.Region))
-		}
-		if !t.targets[i].isLeased() {
-			continue
-		}
-		app := t.backendsOf(b.App)
-		isOnlyFar := app != nil && app.byRegion[home] == nil
-		switch isLikely := b.Region == home || isOnlyFar && b.HardLimit >= 2*int64(scan.peers+1); {
-		case isLikely && hasReserve[b.App]:
-			further = append(further, b.ID)
-		case isLikely:
-			hasReserve[b.App], likely = true, append(likely, b.ID)
-		}
-	}
-	likely = append(likely, further...)
-	return regions, slices.Clone(likely[:min(len(likely), maxLikely)])
 }
 
 // leaseRouter implements leases.Router.

@@ -120,8 +120,10 @@ func TestIdlePOPKeepsAReserveForEachAppFirst(t *testing.T) {
 	backends = append(backends, limitedBackend("b-far", "large", "eu", 1000), limitedBackend("c-near", "small", "sa", 1),
 		limitedBackend("d-roomy", "far", "eu", 200), limitedBackend("e-scarce", "far", "us", 199))
 	r, _ := newLender(backends...)
-	regions, likely := leaseScan{r.table.Load(), allApps, 99}.find()
-	if len(regions) != 3 || len(likely) != maxLikely || !slices.Equal(likely[:4], []string{"a000", "c-near", "d-roomy", "a001"}) {
+	var needs leaseNeeds
+	needs.update(r.table.Load(), allApps, 99)
+	regions, likely := needs.regions, needs.likely
+	if len(regions) != 3 || len(likely) != maxLikely || !slices.Equal(likely[:4], []string{"d-roomy", "a000", "c-near", "a001"}) {
 		t.Errorf("regions %v, reserves at %v", regions, likely)
 	}
 }

@@ -14,31 +14,32 @@ const removalMargin = 10 * time.Second
 
 // removals tells a backend that has gone from one that has yet to arrive. It is safe for concurrent use.
 type removals struct {
-	mu    sync.Mutex
-	at    map[string]time.Time // by id of the backend
-	since int64                // see knownSince
+	mu       sync.Mutex
+	at       map[string]time.Time // by id of the backend
+	since    int64                // see knownSince
+	forgotAt time.Time            // when update last looked for old entries
 }
 
-// update records the backends of old that t lacks, and forgets old ones.
-func (r *removals) update(old, t *Table, now time.Time) {
+// update records the backends that were removed, and forgets old ones.
+func (r *removals) update(changes []backendChange, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.at == nil {
 		r.at, r.since = map[string]time.Time{}, now.UnixMilli()
 	}
-	if t.layout == old.layout {
+	for _, c := range changes {
+		if c.now == nil {
+			r.at[c.old.ID] = now
+		}
+	}
+	if now.Sub(r.forgotAt) < time.Minute { // a busy hour has many
 		return
 	}
+	r.forgotAt = now
 	before := len(r.at)
 	maps.DeleteFunc(r.at, func(_ string, at time.Time) bool { return now.Sub(at) > keepRemovals })
 	if len(r.at) < before {
 		r.since = now.Add(-keepRemovals / 2).UnixMilli() // a late POP may have bound keys after the removal
-	}
-	find := t.layout.finder()
-	for _, s := range old.layout.slots {
-		if _, stays := find(s.ID); !stays {
-			r.at[s.ID] = now
-		}
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -13,6 +12,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/endpoint"
 	"github.com/edgeproxy/edgeproxy/internal/requests"
 	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -56,8 +56,9 @@ func TestRedirectToALoginPageKeepsItsHostAndIsNoFailure(t *testing.T) {
 	inBubble(t, mesh.Service{Routes: parseRoutes(t, "/ forward_auth=web/check")}, "", func(r *rig) {
 		r.server.Requests.Configure(r.t.TempDir()+"/requests", time.Hour)
 		snap := *r.router.Snapshot()
-		snap.Backends = slices.Clone(snap.Backends)
-		snap.Backends[0].Transport = endpoint.Spec{TLS: true, Name: "login.example.com"}.Transport()
+		backendlist.Edit(&snap.Backends, func(all []mesh.Backend) {
+			all[0].Transport = endpoint.Spec{TLS: true, Name: "login.example.com"}.Transport()
+		})
 		r.router.Update(&snap, time.Now())
 		r.app = func(conn net.Conn, _ *http.Request) {
 			fmt.Fprint(conn, "HTTP/1.1 302 Found\r\nLocation: "+portal+"\r\nContent-Length: 0\r\n\r\n")

@@ -6,12 +6,12 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
@@ -25,8 +25,7 @@ const (
 // limit gives the backend a hard limit, and lets requests wait as by default.
 func (r *rig) limit(hard int64) {
 	snap, settings := *r.router.Snapshot(), *r.server.Settings()
-	snap.Backends = slices.Clone(snap.Backends)
-	snap.Backends[0].HardLimit, settings.BackendWait = hard, 5*time.Second
+	backendlist.Edit(&snap.Backends, func(all []mesh.Backend) { all[0].HardLimit, settings.BackendWait = hard, 5*time.Second })
 	r.router.Update(&snap, time.Now())
 	r.server.Configure(settings)
 }

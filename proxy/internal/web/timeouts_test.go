@@ -18,6 +18,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/internal/dialer"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/access"
@@ -65,7 +66,7 @@ func inBubble(t *testing.T, service mesh.Service, through string, test func(*rig
 	virtualtime.Test(t, func(t *testing.T) {
 		r := &rig{t: t, rested: make(chan struct{}), app: answerOK, affinity: route.NewAffinity(0, 0)}
 		snap := mesh.NewSnapshot(mesh.POP{Node: "eu-1", Region: "eu"}, mesh.Rows{Backends: [][]any{{"a", "web", "eu", "192.0.2.1", int64(80), nil, nil, nil, nil, nil}}}, nil)
-		snap.Backends[0].Through = through
+		backendlist.Edit(&snap.Backends, func(all []mesh.Backend) { all[0].Through = through })
 		router := route.NewRouter(r.affinity)
 		router.Update(snap, time.Now())
 		server := web.NewServer(web.Config{Router: router, Overdue: &overdue.Monitor{Router: router}, Finder: search.NewFinder(router), Dialer: r, Gate: r,

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backends/files"
 )
@@ -21,7 +22,7 @@ func TestEachPOPHasFiftyDirectories(t *testing.T) {
 		if err != nil || int(addr.Port()) != 7950+i || files.CheckRow(snap, &b) != nil {
 			t.Fatalf("directory %d gets %s: %v, %v", i, addr, err, files.CheckRow(snap, &b))
 		}
-		snap.Backends = append(snap.Backends, b)
+		backendlist.Add(&snap.Backends, b)
 	}
 	if addr, err := free("eu"); err == nil {
 		t.Errorf("directory 51 gets %s", addr)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
@@ -31,7 +32,7 @@ func routers(regions []geo.Region, tuning route.Tuning) map[geo.Region]*route.Ro
 		snap := &mesh.Snapshot{Self: mesh.POP{Node: string(own), Region: own, Position: own.Locate(nil)}, Positions: map[geo.Region]geo.Vector{}}
 		for _, r := range regions {
 			addr := netip.MustParseAddrPort("10.0.0.1:80")
-			snap.Backends = append(snap.Backends, mesh.Backend{ID: string(r), App: "web", Region: r, Addr: addr, Healthy: true, Weight: 1, SoftLimit: 50})
+			backendlist.Add(&snap.Backends, mesh.Backend{ID: string(r), App: "web", Region: r, Addr: addr, Healthy: true, Weight: 1, SoftLimit: 50})
 			snap.Positions[r] = r.Locate(nil)
 		}
 		all[own] = route.NewRouter(route.NewAffinity(0, 0))

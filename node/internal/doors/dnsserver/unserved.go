@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/ways"
-	"github.com/edgeproxy/edgeproxy/node/internal/backends/health"
 )
 
 // unservedInterval is the time between two checks of all backends, for the public zones.
@@ -34,16 +33,17 @@ func (s *Server) updateUnserved(now time.Time) {
 	}
 	var apps []string
 	snap, states := s.parts.Router.Snapshot(), s.parts.Health.Apps(now)
-	for _, service := range snap.Services {
-		if _, hasBackends := states[service.App]; !hasBackends {
-			states[service.App] = health.App{}
+	serves := func(app string) bool { return s.parts.Health.App(app, now).Serving > 0 }
+	isDown := func(app string) bool { return len(states[app].Down) > 0 }
+	candidates := map[string]bool{}
+	for app := range states {
+		for _, other := range append(ways.Senders(snap, app), app) {
+			candidates[other] = true
 		}
 	}
-	serves := func(app string) bool { return states[app].Serving > 0 }
-	isDown := func(app string) bool { return len(states[app].Down) > 0 }
-	for app := range states {
+	for app := range candidates {
 		from := ways.Own(snap, app).OpenToAll()
-		if app == "" || slices.ContainsFunc(from, serves) || !slices.ContainsFunc(from, isDown) {
+		if app == "" || !slices.ContainsFunc(from, isDown) || slices.ContainsFunc(from, serves) {
 			continue
 		}
 		apps = append(apps, app)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/operator/admin"
 )
@@ -22,7 +23,7 @@ func TestSpreadIsIgnoredAfterAMergeWithAnIPAddress(t *testing.T) {
 	pops := namedBackend.build(t, "a", "b")
 	spread, moved := pops[0].run(t, setBackend("w1", "spread", true), time.Second), pops[1].run(t, setBackend("w1", "addr", "192.0.2.9:80"), time.Second)
 	for _, v := range []*view{spread.merge(t, moved), moved.merge(t, spread)} {
-		if len(v.Backends) != 1 || v.Backends[0].Spread || len(v.Problems) != 1 {
+		if v.Backends.Len() != 1 || backendlist.Of(v.Backends)[0].Spread || len(v.Problems) != 1 {
 			t.Errorf("backends %+v, problems %+v", v.Backends, v.Problems)
 		}
 	}
@@ -32,7 +33,7 @@ func TestABackendIsLeftOutAfterAMergeOfARegionWithLoopback(t *testing.T) {
 	pops := namedBackend.build(t, "a", "b")
 	private, moved := pops[0].run(t, setBackend("w1", "pop", "region:eu"), time.Second), pops[1].run(t, setBackend("w1", "addr", ":3000"), time.Second)
 	for _, v := range []*view{private.merge(t, moved), moved.merge(t, private)} {
-		if len(v.Backends) != 0 || len(v.Problems) != 1 {
+		if v.Backends.Len() != 0 || len(v.Problems) != 1 {
 			t.Errorf("backends %+v, problems %+v", v.Backends, v.Problems)
 		}
 	}
@@ -47,7 +48,7 @@ func openNamedBackend(t *testing.T) *pop {
 func TestAnInvalidRegionBySQLLetsNoPOPConnect(t *testing.T) {
 	p := openNamedBackend(t)
 	must(t, p.run(t.Context(), plainSQL("INSERT INTO backend_pops VALUES ('w1', 'region:e u')")))
-	if snap := p.router.Snapshot(); snap.Backends[0].Through == "" || len(snap.Problems) != 1 {
+	if snap := p.router.Snapshot(); backendlist.Of(snap.Backends)[0].Through == "" || len(snap.Problems) != 1 {
 		t.Errorf("backends %+v, problems %+v", snap.Backends, snap.Problems)
 	}
 }
@@ -99,7 +100,7 @@ func TestANewOptionNeedsForceBesideAnOlderPOP(t *testing.T) {
 func TestAChangeOfAReplicaNamesTheCommandsThatWork(t *testing.T) {
 	p := openNamedBackend(t)
 	replica := mesh.Backend{ID: "w1@192.0.2.7", Row: "w1", Addr: netip.MustParseAddrPort("192.0.2.7:80")}
-	p.router.Update(&mesh.Snapshot{Backends: []mesh.Backend{replica}}, p.time())
+	p.router.Update(&mesh.Snapshot{Backends: mesh.NewBackends(replica)}, p.time())
 	if err := p.DeleteBackend(t.Context(), replica.ID); !errors.Is(err, api.ErrConflict) || !strings.Contains(err.Error(), "--addr 192.0.2.7:80 --disabled") {
 		t.Error(err)
 	}

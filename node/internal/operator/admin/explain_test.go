@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/backends/registry"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -33,14 +34,14 @@ func TestCostOfReasons(t *testing.T) {
 	snap := &mesh.Snapshot{}
 	for i := range 1000 {
 		addr := netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, byte(i / 2 >> 8), byte(i / 2)}), 80) // two at each
-		snap.Backends = append(snap.Backends, mesh.Backend{ID: fmt.Sprint(i), Addr: addr, Registration: &mesh.Registration{
+		backendlist.Add(&snap.Backends, mesh.Backend{ID: fmt.Sprint(i), Addr: addr, Registration: &mesh.Registration{
 			Registered: now.Add(time.Duration(i-1000) * time.Second), Heartbeat: now.Add(time.Duration(i-1000) * time.Second),
 		}})
 	}
 	router := route.NewRouter(route.NewAffinity(0, 0))
 	router.Update(snap, now)
 	a := New(Config{}, router, registered{registry: registry.New(registry.Config{}, router, nil, nil, noMesh{}, zerolog.Nop())})
-	reason := func() string { return a.exclusionReason(route.Expired, &snap.Backends[0], now) }
+	reason := func() string { return a.exclusionReason(route.Expired, snap.Backends.Get("0"), now) }
 	if got, want := reason(), "replaced by 1, which registered at the same address"; !strings.HasPrefix(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
@@ -32,7 +33,7 @@ func TestWhatIsAddedAgainBeatsTheRemovalAndALaterUpdate(t *testing.T) {
 	} {
 		added := pops[0].run(t, again, time.Second)
 		for _, v := range []*view{added.merge(t, updated), updated.merge(t, added)} {
-			if len(v.rows) != 2 || v.Backends[0].Weight != 5 || v.notes != nil {
+			if len(v.rows) != 2 || backendlist.Of(v.Backends)[0].Weight != 5 || v.notes != nil {
 				t.Errorf("%s: rows %v, notes %q", again.name, v.rows, v.notes)
 			}
 		}

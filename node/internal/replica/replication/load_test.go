@@ -45,7 +45,7 @@ func TestIdlePOPKeepsASpareRightOnlyInASmallMesh(t *testing.T) {
 			l := newIdleLoad()
 			l.router.Strict()
 			db := mesh.Backend{ID: "db", Region: "eu", Addr: netip.MustParseAddrPort("192.0.2.1:5432"), Healthy: true, HardLimit: 30}
-			l.router.Update(&mesh.Snapshot{Self: mesh.POP{Node: "eu", Region: "eu"}, Backends: []mesh.Backend{db}}, time.Now())
+			l.router.Update(&mesh.Snapshot{Self: mesh.POP{Node: "eu", Region: "eu"}, Backends: mesh.NewBackends(db)}, time.Now())
 			go l.run(t.Context(), peers)
 			time.Sleep(time.Second)
 			if got := l.router.Needs(time.Now())[0].Spare; got != want {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/frontdoor"
 	"github.com/edgeproxy/edgeproxy/gossip"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
 )
 
@@ -119,10 +120,6 @@ func (r *Replication) hasRowsOfServingPOP(pops *poplist.List) bool {
 // registers at any POP that it finds, so its row does not show that this is the right mesh.
 func (r *Replication) hasOperatorRows() bool {
 	snap := r.db.Router.Snapshot()
-	for b := range snap.All() {
-		if b.Registration == nil {
-			return true
-		}
-	}
-	return len(snap.Services) > 0
+	isStatic := func(b mesh.Backend) bool { return b.Registration == nil }
+	return len(snap.Services) > 0 || snap.Backends.Len() > snap.Backends.Where(mesh.Registered).Len() || slices.ContainsFunc(snap.Left, isStatic)
 }

@@ -14,11 +14,11 @@ import (
 
 // TestLeftOutBackendAtPOP: --wait sees that such a backend is drained, with its connections, and never that it is up.
 func TestLeftOutBackendAtPOP(t *testing.T) {
-	snap := &mesh.Snapshot{Backends: []mesh.Backend{{ID: "drained", Healthy: true, Draining: true}, {ID: "enabled", Healthy: true}}}
+	snap := &mesh.Snapshot{Backends: mesh.NewBackends([]mesh.Backend{{ID: "drained", Healthy: true, Draining: true}, {ID: "enabled", Healthy: true}}...)}
 	router := route.NewRouter(route.NewAffinity(0, 0))
 	router.Update(snap, time.Now())
 	router.Slots.Inherit("drained", 2)
-	router.Update(snap.Without(func(*mesh.Backend) *mesh.FieldError { return &mesh.FieldError{Message: "no address"} }), time.Now())
+	router.Update(snap.Without(snap.Backends, func(*mesh.Backend) *mesh.FieldError { return &mesh.FieldError{Message: "no address"} }), time.Now())
 	c := connections.New("us", nil, router, nil, questions.New(nil), nil, nil, nil, zerolog.Nop())
 	for id, want := range map[string]api.BackendAtPOP{
 		"drained": {POP: "us", State: "draining", Connections: 2},

@@ -40,7 +40,7 @@ func (p place) isPublic() bool { return !warnings.IsLoopback(p.addr) }
 // places returns where clients reach an app.
 func (s *state) places(app string) (all []place) {
 	for _, p := range s.wantedPlaces(app) {
-		if p.isDefault || s.owners[p] == app {
+		if p.isDefault || s.owners()[p] == app {
 			all = append(all, p)
 		}
 	}
@@ -74,7 +74,7 @@ func (s *state) wantedPlaces(app string) (all []place) {
 			all = append(all, place{addr: addr, name: name})
 		}
 	}
-	if s.apps[app].atDefault {
+	if s.app(app).atDefault {
 		all = append(all, place{addr: s.pop.Listener.Addr, isDefault: true})
 	}
 	return all
@@ -89,14 +89,14 @@ func without(places, others []place) []place {
 
 // compareListeners reports the places that an app loses or gains, and the apps that its clients newly reach.
 func (c *comparison) compareListeners(app string) {
-	old, now, was := c.before.places(app), c.after.places(app), c.before.apps[app]
+	old, now, was := c.before.places(app), c.after.places(app), c.before.app(app)
 	if lost := without(old, now); len(lost) > 0 {
 		// An app leaves the default listener as a matter of course when it gets its first service, or joins one.
-		isExpected := !was.hasService && c.after.apps[app].backends > 0 || c.areTakenOver(lost)
+		isExpected := !was.hasService && c.after.app(app).backends > 0 || c.areTakenOver(lost)
 		c.say(!isExpected, "clients no longer reach %s at %s", subject(app), join(lost))
 	}
 	if gained := without(now, old); len(gained) > 0 {
-		joinsDefault := c.after.apps[app].atDefault && !was.atDefault
+		joinsDefault := c.after.app(app).atDefault && !was.atDefault
 		leavesLoopback := old != nil && !slices.ContainsFunc(old, place.isPublic) && slices.ContainsFunc(gained, place.isPublic)
 		backends, _ := c.before.count(append(c.before.appsBehind(app), app)...)
 		opens := c.before.Closed[app] != "" || backends > 0 && (joinsDefault || leavesLoopback)
@@ -105,7 +105,7 @@ func (c *comparison) compareListeners(app string) {
 		}
 	}
 	isNew := was.backends == 0 || !c.before.pop.Listener.Omits(c.Before, app)
-	if isNew && !c.NamesPlaces && c.after.apps[app].backends > 0 && c.after.pop.Listener.Omits(c.After, app) {
+	if isNew && !c.NamesPlaces && c.after.app(app).backends > 0 && c.after.pop.Listener.Omits(c.After, app) {
 		remedy := "the default listener needs --default, or default_apps in a file"
 		if app == "" { // it can have no service
 			remedy = `give its backends an app, or write default_apps: [""] in a file`
@@ -115,7 +115,7 @@ func (c *comparison) compareListeners(app string) {
 	reached := ways.Reached(c.Before, new(c.Before.Service(app)))
 	for _, other := range ways.Reached(c.After, new(c.After.Service(app))) {
 		wasClosed := c.before.Closed[other] != ""
-		isOpen := now != nil && other != app && c.after.apps[other].backends > 0
+		isOpen := now != nil && other != app && c.after.app(other).backends > 0
 		if isOpen && (wasClosed || !slices.Contains(reached, other)) {
 			c.say(wasClosed, "app %s is now open to the clients of the service %s", other, app)
 		}
@@ -124,7 +124,7 @@ func (c *comparison) compareListeners(app string) {
 
 // noteStillAtDefault says that an app stays at the default listener although its service is removed.
 func (c *comparison) noteStillAtDefault(app string) {
-	was, now := c.before.apps[app], c.after.apps[app]
+	was, now := c.before.app(app), c.after.app(app)
 	if c.IsRemoval && was.hasService && !now.hasService && was.atDefault && now.atDefault && now.backends > 0 {
 		c.say(false, "the default listener still serves app %s; to take it off: edgeproxy service set %s --private", app, shellword.Quote(app))
 	}

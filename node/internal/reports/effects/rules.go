@@ -47,13 +47,13 @@ func (c *comparison) compareBroadRules() {
 		}
 		return access.New(rules, s.pop.Now)
 	}
-	old, now := broad(c.before), broad(c.after)
+	old, now, isFirst := broad(c.before), broad(c.after), len(c.before.names()) == 0
 	for _, app := range slices.Sorted(maps.Keys(apps)) {
 		where := "app " + app
 		if app == "" {
 			where = "every app without such a rule of its own"
 		}
-		if len(c.before.apps) == 0 || app != "" && (c.before.entrances(app) == nil || c.after.entrances(app) == nil) {
+		if isFirst || app != "" && (c.before.entrances(app) == nil || c.after.entrances(app) == nil) {
 			continue // it has no clients that could notice
 		}
 		was, is := deniedFamilies(old, app), deniedFamilies(now, app)

@@ -26,8 +26,8 @@ func (c *comparison) compareTargets(app string) {
 	}
 	reached := ways.Reached(c.Before, &old)
 	for _, name := range ways.Reached(c.After, &site) {
-		isNew := !slices.Contains(reached, name) || c.before.apps[name].backends == 0
-		if id := c.after.apps[name].unlimited; id != "" && isNew && name != app && !c.advised[name] {
+		isNew := !slices.Contains(reached, name) || c.before.app(name).backends == 0
+		if id := c.after.app(name).unlimited; id != "" && isNew && name != app && !c.advised[name] {
 			c.advised[name] = true
 			c.say(false, "%s", warnings.LimitAdvice(c.After, name, id))
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -70,7 +71,7 @@ func TestChanges(t *testing.T) {
 	}
 	// Neither rows that are read again without a change nor a heartbeat are events.
 	again := snapshotOf(mesh.Rows{Backends: [][]any{backendRow("a", "shop", 1), backendRow("b", "blog", 2)}, Services: [][]any{service}})
-	again.Backends[0].Registration = &mesh.Registration{POP: "us-1", Heartbeat: now}
+	backendlist.Edit(&again.Backends, func(all []mesh.Backend) { all[0].Registration = &mesh.Registration{POP: "us-1", Heartbeat: now} })
 	if moved := f.SetSnapshot(again, now); !slices.Equal(moved, []string{"b"}) {
 		t.Errorf("of another app are %q", moved)
 	}
@@ -121,7 +122,7 @@ func TestFirstWatcher(t *testing.T) {
 // TestStateOfTheAPI: if there are several reasons that keep a backend out of
 // routing, GET /api/v1/backends and a watcher report the same one.
 func TestStateOfTheAPI(t *testing.T) {
-	b := snapshotOf(mesh.Rows{Backends: [][]any{backendRow("a", "shop", 1)}}).Backends[0]
+	b := *snapshotOf(mesh.Rows{Backends: [][]any{backendRow("a", "shop", 1)}}).Backends.Get("a")
 	if got := backendState(&b).State; got != "up" {
 		t.Errorf("state %s, want up", got)
 	}

@@ -117,13 +117,11 @@ func putsInService(c history.Cell, app string) bool {
 // removedOnPurpose reports whether an app has neither a backend nor a service any more. It returns false if
 // SQL has removed the backends of all apps, as a statement without WHERE does.
 func removedOnPurpose(snap *mesh.Snapshot, app string, cause []history.Change) bool {
-	otherApps := false
-	for b := range snap.All() {
-		if !b.Deleted && b.App == app {
-			return false
-		}
-		otherApps = otherApps || !b.Deleted
+	exists := func(b *mesh.Backend) bool { return !b.Deleted }
+	if mesh.Any(snap.OfApp(app), exists) {
+		return false
 	}
+	otherApps := mesh.Any(snap.Where(mesh.Existing), exists)
 	if slices.ContainsFunc(snap.Services, func(s mesh.Service) bool { return s.App == app }) {
 		return false
 	}

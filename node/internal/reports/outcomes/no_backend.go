@@ -60,10 +60,11 @@ func (m *Monitor) whyNoBackend(app string, snap *mesh.Snapshot, now time.Time) s
 	full, hasRoom := map[string]bool{}, map[string]bool{} // by app
 	service := snap.Service(app)
 	apps := slices.DeleteFunc(service.ServingApps(), func(other string) bool { return ways.OnlyByRule(&service, other) })
-	for b := range snap.All() {
-		if serves := slices.Contains(apps, b.App) || app == "" && ways.AtDefault(snap, "", b.App); !serves {
-			continue
-		}
+	if app == "" {
+		isElsewhere := func(other string) bool { return !ways.AtDefault(snap, "", other) }
+		apps = append(apps, slices.DeleteFunc(slices.Collect(snap.Apps(mesh.Existing)), isElsewhere)...)
+	}
+	for b := range snap.OfApp(apps...) {
 		switch _, _, why := m.router.Load(b, now); why {
 		case route.Deleted:
 		case route.Full:

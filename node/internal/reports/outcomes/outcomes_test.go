@@ -75,7 +75,7 @@ func TestJudgement(t *testing.T) {
 }
 
 func TestScannersOfTheDefaultListenerAreNoClientsOfATarget(t *testing.T) {
-	snap := &mesh.Snapshot{Backends: []mesh.Backend{{App: "api"}}, Sites: map[string][]string{"api": {"web"}}}
+	snap := &mesh.Snapshot{Backends: mesh.NewBackends([]mesh.Backend{{App: "api"}}...), Sites: map[string][]string{"api": {"web"}}}
 	if apps := defaultApps(snap); apps != nil {
 		t.Errorf("the clients of the default listener count for %v", apps)
 	}

@@ -56,7 +56,7 @@ func partWarning(a, b poplist.POP, gap string, snap *mesh.Snapshot) api.Warning 
 		regions[b.Name] += "-2"
 	}
 	var commands, more []string
-	for backend := range replicas.Collapsed(snap) {
+	for backend := range replicas.Collapsed(snap.All()) {
 		switch region := regions[backend.At]; {
 		case backend.Region != a.Region || backend.Deleted:
 		case region != "" && len(commands) < maxCommands:

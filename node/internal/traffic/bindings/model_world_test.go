@@ -13,6 +13,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
 	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
 	"github.com/edgeproxy/edgeproxy/node/internal/traffic/bindings"
@@ -269,9 +270,11 @@ func (p *process) loadRows() {
 	}
 	snap := mesh.NewSnapshot(mesh.POP{Node: p.name, Region: geo.Region(p.name[:2])}, rows, nil)
 	snap.Services[0].AffinityKey, snap.Services[0].EndConnections = "query:room", mesh.EndConnections{Down: true, Drained: true}
-	for i := range snap.Backends {
-		snap.Backends[i].Draining = p.serverLocked(snap.Backends[i].ID).isDrained // only this goroutine writes it
-	}
+	backendlist.Edit(&snap.Backends, func(all []mesh.Backend) {
+		for i := range all {
+			all[i].Draining = p.serverLocked(all[i].ID).isDrained // only this goroutine writes it
+		}
+	})
 	p.router.Update(snap, time.Now())
 }
 

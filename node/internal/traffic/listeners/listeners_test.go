@@ -18,7 +18,12 @@ func (noHTTP) SetListening(bool) {}
 func TestFrozenListenersFollowOnlyUnchangedServices(t *testing.T) {
 	affinity := route.NewAffinity(0, 0)
 	router := route.NewRouter(affinity)
-	publish := func(services []mesh.Service) { router.Update(&mesh.Snapshot{Services: services}, time.Now()) }
+	empty := mesh.NewSnapshot(mesh.POP{}, mesh.Rows{}, nil)
+	publish := func(services []mesh.Service) {
+		snap := *empty
+		snap.Services = services
+		router.Update(&snap, time.Now())
+	}
 	l := New(Config{HTTP: noHTTP{}, OnResize: func(int) {}}, proxy.New(proxy.Config{}, router, nil, zerolog.Nop()), router, affinity, zerolog.Nop())
 	serveCtx, drain := context.WithCancel(t.Context())
 	defer drain()

@@ -55,7 +55,7 @@ func (p *pop) connect(ctx context.Context) error {
 }
 
 func (p *pop) useBackend(id string) {
-	p.router.Update(&mesh.Snapshot{Self: mesh.POP{Node: p.name}, Backends: []mesh.Backend{{ID: id, Healthy: true, Weight: 1, HardLimit: 2}}}, time.Now())
+	p.router.Update(&mesh.Snapshot{Self: mesh.POP{Node: p.name}, Backends: mesh.NewBackends([]mesh.Backend{{ID: id, Healthy: true, Weight: 1, HardLimit: 2}}...)}, time.Now())
 }
 
 func startPOPs(t *testing.T, backend string) (us, eu *pop) {

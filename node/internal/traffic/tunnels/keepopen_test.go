@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
 )
@@ -28,7 +29,7 @@ func TestPeersToKeepOpen(t *testing.T) {
 	} {
 		snap := &mesh.Snapshot{Self: mesh.POP{Node: "self"}}
 		for at := range strings.FieldsSeq(test.backendsAt) {
-			snap.Backends = append(snap.Backends, mesh.Backend{At: at})
+			backendlist.Add(&snap.Backends, mesh.Backend{ID: at, At: at})
 		}
 		got, warm := new(Tunnels).peersToKeepOpen(snap.Self, popsWithBackends(snap), list, test.wasDialled)
 		if strings.Join(got, " ") != test.want || strings.Join(warm, " ") != test.warm {

@@ -4,7 +4,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
@@ -12,9 +14,11 @@ import (
 // withOneSlot returns Tunnels whose backends have a hard limit of 1.
 func withOneSlot(speaksHTTP bool) *Tunnels {
 	snap, router := tunnelSnapshot(), route.NewRouter(route.NewAffinity(0, 1))
-	for i := range snap.Backends {
-		snap.Backends[i].HardLimit = 1
-	}
+	backendlist.Edit(&snap.Backends, func(all []mesh.Backend) {
+		for i := range all {
+			all[i].HardLimit = 1
+		}
+	})
 	if speaksHTTP {
 		snap.Services[0].HTTP = "1.1"
 	}

@@ -21,12 +21,12 @@ func TestLinkHoldsNoSnapshot(t *testing.T) {
 		}
 		defer backend.Close()
 		router := route.NewRouter(route.NewAffinity(0, 1))
-		publish := func() weak.Pointer[mesh.Backend] {
+		publish := func() weak.Pointer[mesh.Snapshot] {
 			snap := tunnelSnapshot()
 			b, _ := snap.Backend("ours")
 			b.Addr, b.HardLimit, snap.Services[0].HTTP = backend.Addr().(*net.TCPAddr).AddrPort(), 5, service.HTTP
 			router.Update(snap, time.Now())
-			return weak.Make(b)
+			return weak.Make(snap)
 		}
 		old := publish()
 		cfg := Config{Gates: new(backlog.Gates), ConnectTimeout: func() time.Duration { return time.Minute }, CheckDescriptors: func() error { return nil }}

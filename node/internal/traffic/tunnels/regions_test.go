@@ -172,11 +172,11 @@ func TestLinksToRegions(t *testing.T) {
 func TestBackendsThatACarrierServes(t *testing.T) {
 	snap, router := tunnelSnapshot(), route.NewRouter(route.NewAffinity(0, 1))
 	addr := netip.MustParseAddrPort("10.0.0.2:80")
-	snap.Backends = []mesh.Backend{
+	snap.Backends = mesh.NewBackends([]mesh.Backend{
 		{ID: "nested", At: "region:us-iad", Through: "region:us-iad", Healthy: true, Addr: addr},
 		{ID: "web@10.0.0.1", Row: "web", At: "region:us", Healthy: true, Draining: true, Addr: netip.MustParseAddrPort("10.0.0.1:80")},
 		{ID: "web@10.0.0.2", Row: "web", At: "region:us", Healthy: true, Addr: addr},
-	}
+	}...)
 	router.Update(snap, time.Now())
 	for _, c := range []struct {
 		id             string

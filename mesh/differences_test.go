@@ -1,0 +1,45 @@
+package mesh_test
+
+import (
+	"net/netip"
+	"reflect"
+	"slices"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
+	"github.com/edgeproxy/edgeproxy/internal/testaids/randomrows"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+func TestUpdatesGiveTheSnapshotOfAllRows(t *testing.T) {
+	for step := range randomrows.Steps(t, 1000) {
+		got, want := step.Followed, step.Fresh
+		if !reflect.DeepEqual(backendlist.Of(got.Backends), backendlist.Of(want.Backends)) || !slices.Equal(got.Problems, want.Problems) ||
+			!reflect.DeepEqual(got.Services, want.Services) || !reflect.DeepEqual(got.Positions, want.Positions) {
+			t.Fatalf("after updates:\n%+v\n%v\nof all rows:\n%+v\n%v", backendlist.Of(got.Backends), got.Problems, backendlist.Of(want.Backends), want.Problems)
+		}
+	}
+}
+
+func TestIndexesFollowLaterAndEarlierSets(t *testing.T) {
+	var sets []mesh.Backends
+	for step := range randomrows.Steps(t, 500) {
+		sets = append(sets, step.Followed.Backends)
+		set := sets[max(0, len(sets)-1-step.Random.IntN(5))]
+		expect := func(what string, got []*mesh.Backend, holds func(*mesh.Backend) bool) {
+			if want := slices.DeleteFunc(slices.Collect(set.All()), func(b *mesh.Backend) bool { return !holds(b) }); !slices.Equal(got, want) {
+				t.Fatalf("%s: %+v, want %+v", what, got, want)
+			}
+		}
+		ip := netip.MustParseAddr(randomrows.IPs[0])
+		expect("limited", slices.Collect(set.Where(mesh.Limited).All()), func(b *mesh.Backend) bool { return b.HardLimit > 0 })
+		expect("at an address", slices.Collect(set.AtIP(ip)), func(b *mesh.Backend) bool { return b.Addr.Addr() == ip })
+		expect("at a port", slices.Collect(set.AtPort(80)), func(b *mesh.Backend) bool { return b.Addr.Port() == 80 })
+		for _, app := range randomrows.Apps {
+			expect("of "+app, slices.Collect(set.Where(mesh.Existing).OfApp(app)), func(b *mesh.Backend) bool { return b.App == app && !b.Deleted })
+			if hasBackends := len(slices.Collect(set.OfApp(app))) > 0; slices.Contains(slices.Collect(set.Apps()), app) != hasBackends {
+				t.Fatalf("app %q has backends: %t, but the apps are %q", app, hasBackends, slices.Collect(set.Apps()))
+			}
+		}
+	}
+}
