@@ -38,3 +38,9 @@ func (tx *Tx) texts(query, arg string) (all []string, err error) {
 	})
 	return all, err
 }
+
+// HasOtherBackend reports whether there is a backend that is not deleted, apart from the one with the id except.
+func (tx *Tx) HasOtherBackend(except string) (bool, error) {
+	apps, err := tx.texts(selectApps+"id IS NOT ? LIMIT 1", except)
+	return len(apps) > 0, err
+}

@@ -1,6 +1,7 @@
 package sqlite
 
 import (
+	"cmp"
 	"database/sql"
 	"errors"
 	"flag"
@@ -9,8 +10,10 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
+	"weak"
 
 	"github.com/edgeproxy/edgeproxy/internal/testaids/tempdir"
 	"go.uber.org/goleak"
@@ -165,9 +168,23 @@ func wantIDs(t *testing.T, s *Store, want ...string) {
 	t.Fatalf("%d backends, want %d; too many %q…, too few %q…", len(got), len(want), without(got, want), without(want, got))
 }
 
+// polledCommits has Store.Commits at the last pollAll, by store.
+var polledCommits sync.Map
+
+// pollAll reports the changes of other programs and those of the store, as the node finds them.
+func pollAll(t *testing.T, s *Store) (bool, error) {
+	changed, err := s.Poll(t.Context())
+	if err != nil {
+		return false, err
+	}
+	commits := s.Commits().All
+	before, _ := polledCommits.Swap(weak.Make(s), commits)
+	return changed || commits != cmp.Or[any](before, uint64(0)), nil
+}
+
 func wantPoll(t *testing.T, s *Store, want bool) {
 	t.Helper()
-	if changed, err := s.Poll(t.Context()); err != nil || changed != want {
+	if changed, err := pollAll(t, s); err != nil || changed != want {
 		t.Fatalf("poll: %v, %v; want %v", changed, err, want)
 	}
 }
@@ -176,10 +193,10 @@ func wantPoll(t *testing.T, s *Store, want bool) {
 // calls, because an overwritten file is checked twice.
 func pollChange(t *testing.T, s *Store) {
 	t.Helper()
-	changed, err := s.Poll(t.Context())
+	changed, err := pollAll(t, s)
 	if !changed || err != nil {
 		<-time.After(stableFor)
-		changed, err = s.Poll(t.Context())
+		changed, err = pollAll(t, s)
 	}
 	if !changed || err != nil {
 		t.Fatalf("two polls have not noticed the change: %v", err)

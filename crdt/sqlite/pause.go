@@ -152,7 +152,7 @@ func (s *Store) endPauseLocked(ctx context.Context) error {
 		return err
 	}
 	p.unreported.Crashed = p.crashed
-	p.wasPaused, s.pause.isAllowed, s.polledVersion = false, false, -1
+	p.wasPaused, s.pause.isAllowed, s.mustReport = false, false, true
 	s.pause.cause.Store(nil)
 	return nil
 }

@@ -2,6 +2,7 @@ package sqlite
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"strings"
 	"testing"
@@ -46,12 +47,24 @@ func TestPollNoticesACommitAndNotATransaction(t *testing.T) {
 	wantPoll(t, s, false)
 }
 
-func TestPollNoticesOwnWrites(t *testing.T) {
+// TestPollReportsOnlyOtherPrograms: their write is not hidden by one of the store just before or after it.
+func TestPollReportsOnlyOtherPrograms(t *testing.T) {
 	s := openStore(t, newPath(t))
-	wantPoll(t, s, false)
-	put(t, s, "a")
-	wantPoll(t, s, true)
-	wantPoll(t, s, false)
+	other := startProcess(t, "obey", s.path)
+	for i, writers := range []string{"own", "own other", "other own", "own other own", "own own"} {
+		before := s.Commits().All
+		for j, writer := range strings.Fields(writers) {
+			if id := fmt.Sprint(i, "-", j); writer == "own" {
+				put(t, s, id)
+			} else {
+				other.exec("INSERT INTO backends (id) VALUES ('" + id + "')")
+			}
+		}
+		changed, err := s.Poll(t.Context())
+		if own := s.Commits().All - before; err != nil || changed != strings.Contains(writers, "other") || own != uint64(strings.Count(writers, "own")) {
+			t.Errorf("%s: Poll returns %t, %v, after %d own commits", writers, changed, err, own)
+		}
+	}
 }
 
 // TestPollSaysNothingWhenNothingChanged: Poll does not report other work of this process,
@@ -115,11 +128,7 @@ func TestSettleUnderChangesThatNeverCease(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		changed, err := s.Poll(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := s.Settle(t.Context(), changed, now); err != nil {
+		if err := s.Settle(t.Context(), true, now); err != nil {
 			t.Fatal(err)
 		}
 		most = max(most, logSize(s.path))

@@ -38,6 +38,7 @@ func TestFileReplacedDuringScan(t *testing.T) {
 	for _, command := range []string{"mv", "cp"} {
 		s := withRows(t, false)
 		put(t, s, "in-the-log")
+		wantPoll(t, s, true)
 		scan := must(s.BeginScan(t.Context()))
 		if _, done, err := scan.Step(t.Context(), 1); done || err != nil {
 			t.Fatalf("first step: done %t, %v", done, err)

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/sorted"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 
 	"github.com/edgeproxy/edgeproxy/internal/backendstate"
@@ -26,11 +27,18 @@ func example() Telemetry {
 			{POP: "us-1", Backend: "b", Connections: 2, Incarnation: 9, Seq: 1},
 			{POP: "us-1", Backend: "c", Incarnation: 9, Seq: 1},
 		},
-		Health: []Verdict{
-			{POP: "sa-1", Backend: "a", Up: true, Since: at, Why: "connect"},
-			{POP: "us-1", Backend: "a", Since: at, Why: "connection refused"},
-		},
+		Health: withVerdicts(sorted.Map[*Verdict]{},
+			Verdict{POP: "sa-1", Backend: "a", Up: true, Since: at, Why: "connect"},
+			Verdict{POP: "us-1", Backend: "a", Since: at, Why: "connection refused"},
+		),
 	}
+}
+
+func withVerdicts(health sorted.Map[*Verdict], verdicts ...Verdict) sorted.Map[*Verdict] {
+	for _, v := range verdicts {
+		health = health.With(map[string]*Verdict{v.Key(): &v})
+	}
+	return health
 }
 
 func writeTelemetry(t *testing.T, s *Store, what Telemetry) {
@@ -63,7 +71,8 @@ func TestTelemetry(t *testing.T) {
 	writeTelemetry(t, s, example())
 	wantLines(t, s.path, everything, "sa-1 a 1 connect\nsa-1 a 5\nsa-1 sa 1 5\nus-1 a 0 connection refused\nus-1 a 8\nus-1 b 2\nus-1 us 0 10")
 	next := example()
-	next.POPs, next.Load, next.Health = next.POPs[:1], next.Load[:1], next.Health[:1]
+	next.POPs, next.Load = next.POPs[:1], next.Load[:1]
+	next.Health = next.Health.With(map[string]*Verdict{Verdict{POP: "us-1", Backend: "a"}.Key(): nil})
 	next.Load[0].Connections = 6
 	writeTelemetry(t, s, next)
 	wantLines(t, s.path, everything, "sa-1 a 1 connect\nsa-1 a 6\nsa-1 sa 1 5")
@@ -98,7 +107,7 @@ func TestMeshBackends(t *testing.T) {
 		('e', 'x', 'us', '10.0.0.5', 80, 1, 1, 1, 3, 0)`,
 		"INSERT INTO backend_options (id, draining) VALUES ('c', 1)")
 	what := example()
-	what.Health = append(what.Health, Verdict{POP: "sa-1", Backend: "b"}, Verdict{POP: "us-1", Backend: "b"},
+	what.Health = withVerdicts(what.Health, Verdict{POP: "sa-1", Backend: "b"}, Verdict{POP: "us-1", Backend: "b"},
 		Verdict{POP: "us-1", Backend: "d", Up: true})
 	writeTelemetry(t, s, what)
 	const query = `SELECT id || ' healthy ' || healthy || ' checks ' || checks_up || '/' || checks_down || ' draining ' || draining
@@ -380,7 +389,7 @@ func TestStatesDoNotWaitBehindOtherTelemetry(t *testing.T) {
 	what := example()
 	what.States = map[string]backendstate.State{"a": {Name: "expired"}}
 	for i := range 10 * maxTelemetryChanges {
-		what.Health = append(what.Health, Verdict{POP: "sa-1", Backend: fmt.Sprint(i)})
+		what.Health = withVerdicts(what.Health, Verdict{POP: "sa-1", Backend: fmt.Sprint(i)})
 	}
 	writeTelemetry(t, s, what)
 	wantLines(t, s.path, "SELECT state || ' ' || healthy AS line FROM mesh_backends", "expired 0")

@@ -50,13 +50,7 @@ func newRecords(store *sqlite.Store, log zerolog.Logger) *records {
 // Check compares the rows with their records. Rows that were changed without the triggers
 // count as written now. Damaged records are in the result: the peers have them.
 func (r *records) Check(ctx context.Context) (sqlite.Findings, error) {
-	for wait := r.store.Yield(ctx); wait > 0 && sleep.For(ctx, wait); {
-		wait = r.store.Yield(ctx)
-	}
-	found, err := r.store.Check(ctx)
-	if found.TriggersRestored {
-		r.logRepair(fmt.Sprintf("database triggers were missing or changed, and were put back; %d rows that differed are treated as new changes", found.Edited))
-	}
+	found, err := r.check(ctx, r.store.Check)
 	for _, key := range found.Restored {
 		r.logRepair(shortName(key) + " was damaged, and was restored from its record")
 	}
@@ -67,6 +61,23 @@ func (r *records) Check(ctx context.Context) (sqlite.Findings, error) {
 	}
 	r.damaged = found.Damaged
 	r.logUnshown(found)
+	return found, err
+}
+
+// CheckTriggers is the part of Check whose time does not grow with the tables.
+func (r *records) CheckTriggers(ctx context.Context) error {
+	_, err := r.check(ctx, r.store.CheckTriggers)
+	return err
+}
+
+func (r *records) check(ctx context.Context, run func(context.Context) (sqlite.Findings, error)) (sqlite.Findings, error) {
+	for wait := r.store.Yield(ctx); wait > 0 && sleep.For(ctx, wait); {
+		wait = r.store.Yield(ctx)
+	}
+	found, err := run(ctx)
+	if found.TriggersRestored {
+		r.logRepair(fmt.Sprintf("database triggers were missing or changed, and were put back; %d rows that differed are treated as new changes", found.Edited))
+	}
 	r.logUnreplicable(found.Unfit)
 	return found, err
 }

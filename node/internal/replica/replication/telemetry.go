@@ -41,7 +41,7 @@ func (l *Load) Reported(now time.Time, seq uint64) []route.Reported {
 // Telemetry returns the content of the telemetry tables. seq is the number of this POP's last report,
 // regions has the regions of the POPs by name.
 func (l *Load) Telemetry(now time.Time, seq uint64, regions map[string]string) sqlite.Telemetry {
-	t := sqlite.Telemetry{Health: l.healthRows()}
+	t := sqlite.Telemetry{Health: l.health.CheckResults()}
 	for _, r := range l.Reported(now, seq) {
 		incarnation, seq := sqliteInt(r.Incarnation), sqliteInt(r.Seq)
 		t.POPs = append(t.POPs, sqlite.POP{
@@ -53,27 +53,6 @@ func (l *Load) Telemetry(now time.Time, seq uint64, regions map[string]string) s
 		}
 	}
 	return t
-}
-
-// verdictRows are the rows of backend_health at one health.Monitor.ResultsVersion.
-type verdictRows struct {
-	version uint64
-	rows    []sqlite.Verdict
-}
-
-// healthRows returns the rows of backend_health, which the caller must not change.
-func (l *Load) healthRows() (rows []sqlite.Verdict) {
-	version := l.health.ResultsVersion()
-	if last := l.verdicts.Load(); last != nil && last.version == version {
-		return last.rows
-	}
-	for backend, verdicts := range l.health.CheckResults() {
-		for _, v := range verdicts {
-			rows = append(rows, sqlite.Verdict{POP: v.POP, Backend: backend, Up: v.Up, Since: v.Since, Why: v.Why})
-		}
-	}
-	l.verdicts.Store(&verdictRows{version, rows})
-	return rows
 }
 
 // sqliteInt converts a number from a peer to one that SQLite can store.

@@ -43,6 +43,9 @@ func (k Keeper) markBackend(tx *sqlite.Tx, id string, old, now []string) (isDone
 		if isMarked && (k.IsAgent || slices.Contains(now, app)) {
 			continue
 		}
+		if hasOthers, err := tx.HasOtherBackend(id); isMarked && hasOthers && err == nil {
+			continue // the mesh has not lost its only app, and AppUse may read all backends
+		}
 		isUsed, isAnyClosed, err := tx.AppUse(app, id)
 		switch {
 		case isMarked && (isUsed || isAnyClosed): // the mesh has not lost its only app
