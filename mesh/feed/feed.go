@@ -143,17 +143,6 @@ func (l *Log) Delete(k Key, now time.Time) bool {
 	return true
 }
 
-// Names returns the names of all keys of a kind, in no particular order.
-func (l *Log) Names(kind Kind) []string {
-	var names []string
-	for k, e := range l.keys {
-		if k.Kind == kind && !e.deleted {
-			names = append(names, k.Name)
-		}
-	}
-	return names
-}
-
 // moveToEnd moves an entry to the end of the log because it gets a new state.
 func (l *Log) moveToEnd(e *entry) {
 	if e.arrival != 0 {

@@ -36,6 +36,13 @@ type Step struct {
 	Followed *mesh.Snapshot // made from the one before
 	Fresh    *mesh.Snapshot // shares nothing with another one
 	Random   *rand.Rand     // for the test's own changes
+	Writes   []Write        // that lead here from the step before
+}
+
+// Write replaces a row.
+type Write struct {
+	Table, Key string
+	Row        []any // with all columns; nil deletes it
 }
 
 // Steps yields the states after each of n random changes. A test that fails logs its seed.
@@ -46,8 +53,9 @@ func Steps(t testing.TB, n int) iter.Seq[Step] {
 		d := &database{random: rand.New(rand.NewPCG(seed, 0)), tables: map[string]map[string][]any{}}
 		followed := mesh.NewSnapshot(Self, d.rows(nil), nil)
 		for range n {
+			d.writes = nil
 			followed = d.change(t, followed)
-			if !yield(Step{followed, mesh.NewSnapshot(Self, d.rows(nil), nil), d.random}) {
+			if !yield(Step{followed, mesh.NewSnapshot(Self, d.rows(nil), nil), d.random, d.writes}) {
 				return
 			}
 		}
@@ -57,6 +65,7 @@ func Steps(t testing.TB, n int) iter.Seq[Step] {
 type database struct {
 	random *rand.Rand
 	tables map[string]map[string][]any // by name and key
+	writes []Write
 }
 
 func oneOf[T any](d *database, values ...T) T { return values[d.random.IntN(len(values))] }
@@ -78,6 +87,7 @@ func (d *database) put(table, key string, columns map[string]any) {
 	if d.tables[table] == nil {
 		d.tables[table] = map[string][]any{}
 	}
+	defer func() { d.writes = append(d.writes, Write{table, key, d.tables[table][key]}) }()
 	if d.random.IntN(4) == 0 {
 		delete(d.tables[table], key)
 		return
