@@ -24,7 +24,7 @@ func TestMain(m *testing.M) {
 func TestSmallFleetsHaveTheirFigures(t *testing.T) {
 	needs.Declare(t, needs.Variant, needs.Root, needs.Debian("etcd-server"))
 	var out bytes.Buffer
-	if err := run(t.Context(), strings.Fields("-fleets etcd,checks,agents -backends 10 -idle 1s -window 100ms -json fleet"), &out); err != nil {
+	if err := run(t.Context(), strings.Fields("-fleets etcd,served,agents -backends 10 -idle 1s -window 100ms -json fleet"), &out); err != nil {
 		t.Fatal(err)
 	}
 	var values figures.Values
@@ -36,7 +36,7 @@ func TestSmallFleetsHaveTheirFigures(t *testing.T) {
 			t.Errorf("no fleet has %s", f.Key)
 		}
 	}
-	for _, kind := range []string{"etcd", "checks", "agents"} {
+	for _, kind := range []string{"etcd", "served", "agents"} {
 		if s, _ := values.Summary("join.cpu", kind); s.Median <= 0 {
 			t.Errorf("%s: a join took no CPU time", kind)
 		}

@@ -25,6 +25,9 @@ var fleetFigures = []figures.Figure{
 	{Key: "rest.written", Title: "  written to disk", Unit: "KB/s", Digits: 1},
 	{Key: "lone.cpu", Title: "CPU of all processes: a lone change", Unit: "ms", Digits: 1},
 	{Key: "stream.cpu", Title: "  one of 50 changes a second", Unit: "ms", Digits: 1},
+	{Key: "option.cpu", Title: "  a drain or its end", Unit: "ms", Digits: 1},
+	{Key: "add.cpu", Title: "  a new backend and its removal", Unit: "ms", Digits: 1},
+	{Key: "verdict.cpu", Title: "  a new port, and its checks", Unit: "ms", Digits: 1},
 	{Key: "deploy.cpu", Title: "  a backend that a deploy replaces", Unit: "ms", Digits: 1},
 	{Key: "join.cpu", Title: "  a join", Unit: "ms"},
 	{Key: "join.time", Title: "a new process has all backends after", Unit: "ms"},
@@ -48,11 +51,12 @@ var fleetKinds = map[string]func(context.Context, *fleetRun) error{
 		return r.measure(ctx, newEtcdFleet(r.cfg), r.measureChanges)
 	},
 	"rows": func(ctx context.Context, r *fleetRun) error {
-		return r.measure(ctx, newPOPFleet(r.cfg, "off"), r.measureChanges)
+		return newPOPFleet(r.cfg, "off").measure(ctx, r)
 	},
 	"checks": func(ctx context.Context, r *fleetRun) error {
-		return r.measure(ctx, newPOPFleet(r.cfg, "tcp"), r.measureChanges)
+		return newPOPFleet(r.cfg, "tcp").measure(ctx, r)
 	},
+	"served": measureServed,
 	"agents": measureAgents,
 }
 
@@ -61,7 +65,7 @@ func findFleets(keys string) ([]string, error) {
 	kinds := strings.Split(keys, ",")
 	for _, kind := range kinds {
 		if fleetKinds[kind] == nil {
-			return nil, fmt.Errorf("-fleets %q: want etcd, rows, checks or agents", kind)
+			return nil, fmt.Errorf("-fleets %q: want etcd, rows, checks, served or agents", kind)
 		}
 	}
 	return kinds, nil

@@ -125,7 +125,7 @@ func parseFlags(args []string) (cfg config, err error) {
 	flags.IntVar(&cfg.rows, "rows", 100_000, "backends, and client rules, in the large tables")
 	flags.IntVar(&cfg.ended, "ended", 100_000, "POPs that the aged mesh has had")
 	flags.IntVar(&cfg.backends, "backends", 2000, "backends in a fleet")
-	fleets := flags.String("fleets", "etcd,rows,checks,agents", "kinds of fleets, comma-separated")
+	fleets := flags.String("fleets", "etcd,rows,checks,served,agents", "kinds of fleets, comma-separated")
 	flags.DurationVar(&cfg.window, "window", 5*time.Second, "length of one measurement under load")
 	flags.DurationVar(&cfg.idleWindow, "idle", 90*time.Second, "length of the measurement of idle POPs")
 	flags.BoolVar(&cfg.json, "json", false, "print JSON with the figures of every round instead of the table")

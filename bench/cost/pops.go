@@ -30,6 +30,8 @@ const (
 	syncPort   = 7947
 	serverPort = 9000 // of all backends except the probe
 	probePort  = 9001
+	closedPort = 9002
+	dnsPort    = 5353
 )
 
 // apiToken also lets a developer fetch profiles from the POPs while they are measured.
@@ -97,6 +99,9 @@ const countTo = "WITH RECURSIVE n(i) AS (SELECT 0 UNION ALL SELECT i + 1 FROM n 
 const insertBackends = countTo + `INSERT INTO backends (id, app, region, wg_ip, port, healthy, weight, soft_limit, hard_limit)
 	SELECT 'b-' || i, 'bench', 'us', '127.250.0.' || (1 + i % 100), ?2, 1, 1, 100, 0 FROM n`
 
+// ownIP stands for the address of a POP in its settings.
+const ownIP = "{ip}"
+
 func startPOP(ctx context.Context, cfg config, ip string, settings ...string) (*pop, error) {
 	dir := filepath.Join(cfg.dir, ip)
 	p := &pop{ip: ip, db: filepath.Join(dir, "routing.db")}
@@ -107,7 +112,7 @@ func startPOP(ctx context.Context, cfg config, ip string, settings ...string) (*
 		"LISTEN_ADDR=" + p.addr(clientPort), "API_ADDR=" + p.addr(apiPort), "GOSSIP_ADDR=" + p.addr(gossipPort), "SYNC_ADDR=" + p.addr(syncPort),
 		"HEALTH_CHECK=off", "BINDING_TTL_SECS=0",
 	}, settings...) {
-		cmd.Env = append(cmd.Env, "EDGEPROXY_"+setting)
+		cmd.Env = append(cmd.Env, "EDGEPROXY_"+strings.ReplaceAll(setting, ownIP, ip))
 	}
 	var err error
 	if p.api, err = api.Dial(p.addr(apiPort), apiToken); err != nil {

@@ -36,7 +36,7 @@ var tableFigures = []figures.Figure{
 	{Key: "change.insert", Title: "  a new or deleted backend", Unit: "ms", Digits: 1},
 	{Key: "change.following", Title: "  one that follows another", Unit: "ms", Digits: 1},
 	{Key: "change.longest", Title: "  the longest of all", Unit: "ms"},
-	{Key: "api.cpu", Title: "CPU of a change by the API", Unit: "ms"},
+	{Key: "api.cpu", Title: "CPU of a change by the API", Unit: "ms", Digits: 1},
 }
 
 // insertRules adds ?1 client rules that apply to no client of the benchmark.
