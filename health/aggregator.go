@@ -31,6 +31,7 @@ const (
 // Report contains verdicts of one POP. It can be a full report or only the changes.
 type Report struct {
 	POP         string
+	IsOwn       bool      // it is this POP's, so the number of its verdicts has no limit
 	Incarnation uint64    // of the POP's process; a greater one replaces all earlier verdicts
 	Seq         uint64    // increases within an incarnation
 	At          time.Time // when it was made, by the receiver's clock
@@ -117,7 +118,7 @@ func (a *Aggregator) Learn(r Report, now time.Time) (changed []string) {
 		}
 	}
 	for id, verdict := range r.Verdicts {
-		if a.setVerdict(v, r.POP, id, verdict, now) {
+		if a.setVerdict(v, &r, id, verdict, now) {
 			changed = append(changed, id)
 		}
 	}
@@ -125,12 +126,12 @@ func (a *Aggregator) Learn(r Report, now time.Time) (changed []string) {
 }
 
 // setVerdict stores a verdict of a POP. It returns true if a verdict that counts has changed.
-func (a *Aggregator) setVerdict(v *popVerdicts, pop, id string, verdict Verdict, now time.Time) bool {
+func (a *Aggregator) setVerdict(v *popVerdicts, r *Report, id string, verdict Verdict, now time.Time) bool {
 	old, known := v.verdicts[id]
-	if !known && len(v.verdicts) >= maxVerdicts {
+	if !known && !r.IsOwn && len(v.verdicts) >= maxVerdicts {
 		return false
 	}
-	verdict.POP = pop
+	verdict.POP = r.POP
 	if verdict.Since.After(now) {
 		verdict.Since = now
 	}

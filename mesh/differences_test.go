@@ -6,6 +6,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/internal/testaids/randomrows"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -23,6 +24,7 @@ func TestUpdatesGiveTheSnapshotOfAllRows(t *testing.T) {
 
 func TestIndexesFollowLaterAndEarlierSets(t *testing.T) {
 	var sets []mesh.Backends
+	byRegion := mesh.NewIndex(func(b *mesh.Backend) string { return string(b.Region) })
 	for step := range randomrows.Steps(t, 500) {
 		sets = append(sets, step.Followed.Backends)
 		set := sets[max(0, len(sets)-1-step.Random.IntN(5))]
@@ -35,6 +37,11 @@ func TestIndexesFollowLaterAndEarlierSets(t *testing.T) {
 		expect("limited", slices.Collect(set.Where(mesh.Limited).All()), func(b *mesh.Backend) bool { return b.HardLimit > 0 })
 		expect("at an address", slices.Collect(set.AtIP(ip)), func(b *mesh.Backend) bool { return b.Addr.Addr() == ip })
 		expect("at a port", slices.Collect(set.AtPort(80)), func(b *mesh.Backend) bool { return b.Addr.Port() == 80 })
+		for _, region := range randomrows.Regions {
+			if slices.Contains(set.Keys(byRegion), region) != set.HasRegion(geo.Region(region)) {
+				t.Fatalf("the keys are %q for %+v", set.Keys(byRegion), backendlist.Of(set))
+			}
+		}
 		for _, app := range randomrows.Apps {
 			expect("of "+app, slices.Collect(set.Where(mesh.Existing).OfApp(app)), func(b *mesh.Backend) bool { return b.App == app && !b.Deleted })
 			if hasBackends := len(slices.Collect(set.OfApp(app))) > 0; slices.Contains(slices.Collect(set.Apps()), app) != hasBackends {

@@ -2,7 +2,9 @@ package mesh
 
 import (
 	"iter"
+	"maps"
 	"net/netip"
+	"slices"
 	"strconv"
 	"sync"
 )
@@ -114,6 +116,37 @@ func (s *indexState) follow(set Backends, x *Index) backendMap {
 	}
 	s.followed, s.entries = set.byID, s.entries.With(changes)
 	return s.entries
+}
+
+// keyCounts has the number of backends of one set with each key of an index.
+type keyCounts struct {
+	mu       sync.Mutex
+	followed backendMap
+	counts   map[string]int
+}
+
+// Keys returns the distinct keys of the backends in an index, in no order.
+func (set Backends) Keys(x *Index) []string {
+	if set.Len() == 0 {
+		return nil
+	}
+	s := stateOf[keyCounts](set, &x.key) // x itself stands for the state of Lookup
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.counts == nil {
+		s.counts = map[string]int{}
+	}
+	for old, b := range set.byID.Since(s.followed) {
+		if old != nil {
+			s.counts[x.key(old)]--
+		}
+		if b != nil {
+			s.counts[x.key(b)]++
+		}
+	}
+	s.followed = set.byID
+	maps.DeleteFunc(s.counts, func(key string, count int) bool { return key == "" || count == 0 })
+	return slices.Collect(maps.Keys(s.counts))
 }
 
 var byIP = NewIndex(func(b *Backend) string { return ipKey(b.Addr.Addr()) })

@@ -24,7 +24,7 @@ func newOwnVerdicts() ownVerdicts {
 
 func (o *ownVerdicts) set(id string, v health.Verdict) {
 	o.remove(id)
-	o.all[id] = v
+	o.all[id], o.changed[id] = v, true
 	if !v.Up {
 		o.failing[id] = true
 	}
@@ -33,7 +33,10 @@ func (o *ownVerdicts) set(id string, v health.Verdict) {
 func (o *ownVerdicts) remove(id string) {
 	delete(o.all, id)
 	delete(o.failing, id)
-	o.changed[id] = true
+	delete(o.changed, id)
+	if o.reported[id] {
+		o.changed[id] = true
+	}
 }
 
 // addChanges adds the differences since its last call to a load report that all other POPs get.

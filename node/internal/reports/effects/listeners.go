@@ -40,9 +40,12 @@ func (p place) isPublic() bool { return !warnings.IsLoopback(p.addr) }
 // places returns where clients reach an app.
 func (s *state) places(app string) (all []place) {
 	for _, p := range s.wantedPlaces(app) {
-		if p.isDefault || s.owners()[p] == app {
+		if s.owners()[p] == app {
 			all = append(all, p)
 		}
+	}
+	if s.outline(app).atDefault {
+		all = append(all, place{addr: s.pop.Listener.Addr, isDefault: true})
 	}
 	return all
 }
@@ -52,7 +55,7 @@ func (s *state) findOwners() map[place]string {
 	owners, listeners := map[place]string{}, ways.NewListeners(s.Services)
 	for _, service := range s.Services {
 		for _, p := range s.wantedPlaces(service.App) {
-			if owner := listeners.Find(p.addr, p.name).Service; owner != nil && !p.isDefault {
+			if owner := listeners.Find(p.addr, p.name).Service; owner != nil {
 				owners[p] = owner.App
 			}
 		}
@@ -60,7 +63,7 @@ func (s *state) findOwners() map[place]string {
 	return owners
 }
 
-// wantedPlaces returns the places of an app, including those that another service has taken.
+// wantedPlaces returns the places of an app's service, including those that another service has taken.
 func (s *state) wantedPlaces(app string) (all []place) {
 	service := s.Service(app)
 	addrs, names := service.Listen, service.SNI
@@ -73,9 +76,6 @@ func (s *state) wantedPlaces(app string) (all []place) {
 		for _, addr := range addrs {
 			all = append(all, place{addr: addr, name: name})
 		}
-	}
-	if s.app(app).atDefault {
-		all = append(all, place{addr: s.pop.Listener.Addr, isDefault: true})
 	}
 	return all
 }

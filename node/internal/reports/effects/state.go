@@ -26,7 +26,13 @@ type state struct {
 }
 
 type appState struct {
+	appOutline
 	backendCounts
+}
+
+// appOutline is the part of an app's state that needs no pass over its backends.
+type appOutline struct {
+	exists                bool // it has a backend or a service
 	hasService, atDefault bool
 	ignoresSplit          bool // the default listener serves the app without its --to and --fallback
 }
@@ -37,8 +43,6 @@ type backendCounts struct {
 	hasLoopbackBackend bool   // one without a PROXY header
 	unlimited          string // the first backend that needs a hard limit
 }
-
-func (a appState) exists() bool { return a.backends > 0 || a.hasService }
 
 func newState(snap *mesh.Snapshot, change Change, pop POP) *state {
 	s := &state{Snapshot: snap, change: change, pop: pop, counted: map[string]backendCounts{}}
@@ -51,10 +55,13 @@ func newState(snap *mesh.Snapshot, change Change, pop POP) *state {
 }
 
 // app returns the state of an app. It is the zero value if the app has neither a backend nor a service.
-func (s *state) app(name string) appState {
-	app := appState{backendCounts: s.backendsOf(name), hasService: s.hasService(name)}
-	app.atDefault = app.exists() && s.isAtDefault(name)
-	if v := s.Service(name); s.splitsAtDefault(&v) { // as in package route
+func (s *state) app(name string) appState { return appState{s.outline(name), s.backendsOf(name)} }
+
+func (s *state) outline(name string) appOutline {
+	app := appOutline{hasService: s.hasService(name)}
+	app.exists = app.hasService || s.hasBackends(name)
+	app.atDefault = app.exists && s.isAtDefault(name)
+	if v := s.Service(name); s.splitsAtDefault(&v) { // the default listener follows a split only for its only app
 		app.ignoresSplit = len(s.splits()) > 1 || len(s.atDefault()) > 1
 	}
 	return app

@@ -43,7 +43,11 @@ func (k Keeper) markBackend(tx *sqlite.Tx, id string, old, now []string) (isDone
 		if isMarked && (k.IsAgent || slices.Contains(now, app)) {
 			continue
 		}
-		if hasOthers, err := tx.HasOtherBackend(id); isMarked && hasOthers && err == nil {
+		hasOthers, err := tx.HasOtherBackend(id)
+		if err != nil {
+			return false, err
+		}
+		if isMarked && hasOthers {
 			continue // the mesh has not lost its only app, and AppUse may read all backends
 		}
 		isUsed, isAnyClosed, err := tx.AppUse(app, id)
