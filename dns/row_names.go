@@ -41,7 +41,7 @@ func (x *index) followRows(previous *index, now time.Time) {
 		e.setAge(previous.rows.values.Get(key), now)
 	}
 	for key := range before {
-		if after[key] == nil {
+		if _, stays := after[key]; !stays {
 			after[key] = nil // removes it
 		}
 	}
@@ -51,6 +51,7 @@ func (x *index) followRows(previous *index, now time.Time) {
 // changedApps returns the apps whose names may differ between two snapshots.
 func changedApps(before, after *mesh.Snapshot) map[string]bool {
 	apps := after.Backends.AppsSince(before.Backends)
+	defer delete(apps, "") // it has no name
 	if after.SharesServices(before) {
 		for _, app := range slices.Collect(maps.Keys(apps)) {
 			for _, sender := range ways.Senders(after, app) {
@@ -127,8 +128,11 @@ func appRegions(snap *mesh.Snapshot, app string) (regions map[geo.Region]addrFam
 	return regions, exists
 }
 
-// counts reports whether an entry of x.rows is valid: its app has not lost its own name to another one.
-func (x *index) counts(e *entry) bool {
+// isVisible reports whether an entry of x.rows is valid: its app or backend has not lost its own name to another one.
+func (x *index) isVisible(e *entry) bool {
+	if isReverse := e.kind == staticRecords && e.addrs == nil; isReverse {
+		return x.nameOf(e.owner, wordBackends) != ""
+	}
 	if e.appName == "" {
 		return true
 	}

@@ -4,6 +4,7 @@ import (
 	"net/netip"
 	"reflect"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/geo"
@@ -47,6 +48,19 @@ func TestIndexesFollowLaterAndEarlierSets(t *testing.T) {
 			if hasBackends := len(slices.Collect(set.OfApp(app))) > 0; slices.Contains(slices.Collect(set.Apps()), app) != hasBackends {
 				t.Fatalf("app %q has backends: %t, but the apps are %q", app, hasBackends, slices.Collect(set.Apps()))
 			}
+		}
+	}
+}
+
+func TestInvalidRowWithALongIDNeedsAllRowsOnlyWhenItChanges(t *testing.T) {
+	long := strings.Repeat("x", 100)
+	row := func(id string) []any {
+		return append([]any{id}, make([]any, len(mesh.Tables.Get("backends").Columns)-1)...)
+	}
+	before := mesh.NewSnapshot(mesh.POP{}, mesh.Rows{Backends: [][]any{row(long)}, NamedOptions: [][]any{{"services/" + long + "/x", "1"}}}, nil)
+	for id, want := range map[string]bool{"other": true, long: false} {
+		if _, ok := before.UpdateBackends(mesh.Rows{}, []string{id}, nil); ok != want {
+			t.Errorf("the removal of %.10s needs no other rows: %t, want %t", id, ok, want)
 		}
 	}
 }

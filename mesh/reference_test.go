@@ -32,7 +32,7 @@ This page is generated from the declarations in ~mesh/~: ~go test ./mesh -run Te
 
 ## How options work
 
-A released table never gets another column. Later settings of services, backends and tokens are rows of the table
+A released table gets another column only with a step in the changelog. Later settings of services, backends and tokens are rows of the table
 ~options~. History and undo cover them.
 
 ~~~console

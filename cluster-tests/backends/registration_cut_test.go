@@ -97,7 +97,7 @@ func TestAgentLeavesWhatIsNotItsOwn(t *testing.T) {
 }
 
 // TestHeartbeatsThatAreNotSent: if damaged records keep a POP from replicating
-// heartbeats, it refuses them, and agents use the next POP.
+// its writes, it refuses heartbeats, and agents use the next POP.
 func TestHeartbeatsThatAreNotSent(t *testing.T) {
 	needs.Declare(t, needs.Time)
 	m := harness.NewMesh(t, 2, withSafeTTL, harness.AllowLoopback)
@@ -105,7 +105,8 @@ func TestHeartbeatsThatAreNotSent(t *testing.T) {
 	harness.StartAgent(t, harness.StartBackend(t, "sa-2", "sa"), []*harness.POP{bad, good})
 	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, "sa-2", "up")
 	bad.SQL(t, `CREATE TRIGGER no_more BEFORE INSERT ON crdt_rows BEGIN SELECT RAISE(ABORT, 'no more'); END;
-		CREATE TRIGGER no_change BEFORE UPDATE ON crdt_rows BEGIN SELECT RAISE(ABORT, 'no more'); END`)
+		CREATE TRIGGER no_change BEFORE UPDATE ON crdt_rows BEGIN SELECT RAISE(ABORT, 'no more'); END;
+		UPDATE backends SET weight = 2`)
 	expectStaysUp(t, "sa-2", 2*safeTTL, nil, m.POPs...)
 	if pop := good.HeartbeatPOP(t, "sa-2"); pop != good.Node {
 		t.Errorf("the last heartbeat was %s's", pop)

@@ -28,8 +28,11 @@ func TestRegistration(t *testing.T) {
 	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, "sa-1", "up")
 	t.Logf("routed by all after %s", time.Since(began))
 	v := m.POPs[1].Backends(t)["sa-1"]
-	if v.Weight != 3 || v.SoftLimit != 7 || v.HardLimit != 9 || v.Country != "BR" || v.IP != b.Addr.Addr().String() || v.Port != b.Addr.Port() || v.TTL != 6 || v.LastHeartbeat == nil || v.Registered == nil {
+	if v.Weight != 3 || v.SoftLimit != 7 || v.HardLimit != 9 || v.Country != "BR" || v.IP != b.Addr.Addr().String() || v.Port != b.Addr.Port() || v.TTL != 6 || v.Registered == nil {
 		t.Errorf("another POP has %+v", v)
+	}
+	if own := m.POPs[0].Backends(t)["sa-1"]; own.LastHeartbeat == nil {
+		t.Errorf("the POP that gets the heartbeats does not show the last one: %+v", own)
 	}
 	if got := m.POPs[2].BackendFor(t, "200.160.2.3"); got != "sa-1" {
 		t.Errorf("another POP's client from Brazil got %q", got)

@@ -41,8 +41,8 @@ var changedByStart = differences{
 	"crdt_origins": {rows: "node = (SELECT node FROM main.crdt_control)"}, // it writes, after a crash in a new epoch
 	"crdt_shown":   {rows: allRows},                                       // a copy of the heads, which it renews
 	"crdt_names":   {grows: true},                                         // tables and columns of later releases
-	"crdt_tables":  {grows: true},
-	"crdt_inbox":   {grows: true}, // its writes that have no record yet
+	"crdt_tables":  {rows: "name = 'registrations'", grows: true},         // it gets a column
+	"crdt_inbox":   {grows: true},                                         // its writes that have no record yet
 	"crdt_authors": {grows: true},
 
 	// It reports its faults, and orders the certificates that are due.

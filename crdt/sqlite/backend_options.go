@@ -15,7 +15,7 @@ var (
 	otherOptions      = Options.where("(" + isOptionOfBackend + ") IS NOT TRUE")
 )
 
-// An id may be stored as a blob. The character 0 follows the slash.
+// An id may be stored as a blob. In ASCII, '0' is the next character after '/'.
 const isOptionOfBackend = "CAST(id AS TEXT) >= 'backends/' AND CAST(id AS TEXT) < 'backends0'"
 
 func (t Table) where(condition string) Table {

@@ -21,7 +21,7 @@ type Commits struct {
 type ownCommits struct {
 	all, local atomic.Uint64
 	lastAt     atomic.Pointer[time.Time]
-	isRecorded atomic.Bool // see Store.WroteRecords
+	isRecorded atomic.Bool // the latest Write has made its records
 
 	watcher    atomic.Pointer[noticeSwitch] // nil without Notices
 	followUp   *time.Timer

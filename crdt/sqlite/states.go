@@ -78,18 +78,22 @@ func (s *Store) recountStates(ctx context.Context, yield func(crdt.Record, error
 	return nil
 }
 
-// States returns, for each bucket, the sum of crdt.Record.State over its rows, without
-// tombstones that the horizon covers. It reads only the tombstones.
+// States returns, for each bucket, the sum of crdt.Record.State over its rows, without tombstones that the horizon covers.
+// It reads only the tombstones. Writes during the call can lead to a sum that was never true; the comparison of
+// that bucket's rows then finds no difference.
 func (s *Store) States(ctx context.Context, horizon crdt.VersionVector) (sums []crdt.Sum, err error) {
-	err = s.readReplica(ctx, func(p *replica) error {
-		sums = slices.Clone(p.states)
-		retired := p.retiredIn(horizon)
-		return s.explain("read", p.scan(ctx, s.writer, "WHERE dead", func(rec crdt.Record, damaged error) error {
-			if damaged == nil && !rec.Live() && !horizon.Covered(rec.Dead) && !retired.Covered(rec.Dead) {
-				sums[rec.Bucket()] = sums[rec.Bucket()].Plus(rec.State())
+	for scan := (recordScan{pk: []byte{}, onlyTombstones: true}); !scan.isDone && err == nil; {
+		err = s.readReplica(ctx, func(p *replica) error {
+			if sums == nil {
+				sums = slices.Clone(p.states)
 			}
-			return nil
-		}))
-	})
+			retired := p.retiredIn(horizon)
+			return s.scanBatchLocked(ctx, &scan, func(rec crdt.Record, damaged error) {
+				if damaged == nil && !rec.Live() && !horizon.Covered(rec.Dead) && !retired.Covered(rec.Dead) {
+					sums[rec.Bucket()] = sums[rec.Bucket()].Plus(rec.State())
+				}
+			})
+		})
+	}
 	return sums, err
 }

@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// activeList has the slots or demands that this POP has ever used, because in a large mesh it never uses most. They are in
+// activeList has the slots or demands that this POP has used, because in a large mesh it never uses most. They are in
 // the order of their first use, so that floating-point sums are reproducible. No other lock is taken after its own.
 type activeList[T any] struct {
 	mu    sync.Mutex

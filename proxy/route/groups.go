@@ -53,8 +53,8 @@ var (
 	noSteps = map[geo.Region][]*step{}
 )
 
-// group prepares targets for picking. app is "" if they belong to several.
-func (t *Table) group(app string, targets iter.Seq[Target], settings appSettings) *appBackends {
+// group prepares targets for picking. app is "" if they belong to several. similar tells how many to expect, and may be nil.
+func (t *Table) group(app string, targets iter.Seq[Target], settings appSettings, similar *appBackends) *appBackends {
 	p := &appBackends{byRegion: map[geo.Region]*regionGroup{}, settings: settings}
 	p.merged.Store(&noPlans)
 	p.steps.Store(&noSteps)
@@ -63,6 +63,9 @@ func (t *Table) group(app string, targets iter.Seq[Target], settings appSettings
 		g := p.byRegion[region]
 		if g == nil {
 			g = &regionGroup{region: region, position: t.Snapshot.Positions[region], demand: t.demandOf(app, region)}
+			if similar != nil && similar.byRegion[region] != nil {
+				g.targets = make([]Target, 0, len(similar.byRegion[region].targets)+1)
+			}
 			p.byRegion[region], p.groups = g, append(p.groups, g)
 		}
 		target.demand = g.demand
@@ -112,11 +115,37 @@ func (p *appBackends) mergedPlan(key mergedKey, groups func() []*regionGroup) *q
 	return merged[key]
 }
 
-// mixedBackends holds the routable backends of several apps, as a default listener serves them. They are prepared for
-// their first client, so a POP without such clients spends no time on them after a change.
+// mixedBackends holds the routable backends of several apps, as a default listener serves them. Unless they have had
+// clients of late, they are prepared at their first use. So a POP without such clients spends no time on them after a change.
 type mixedBackends struct {
+	hadClients atomic.Bool
+	credit     int // for so many more tables they are prepared at once
+
 	mu       sync.Mutex // held while they are prepared, and while their panic is updated
 	prepared atomic.Pointer[appBackends]
+}
+
+// mixedCredit is the number of tables after a client in which mixedBackends are prepared at once.
+const mixedCredit = 64
+
+// nextMixed returns the successor of old. While it has clients, none must wait for it: that would stall their event loop.
+func (t *Table) nextMixed(old *mixedBackends, except map[string]bool) *mixedBackends {
+	m := &mixedBackends{credit: max(0, old.credit-1)}
+	if old.hadClients.Load() {
+		m.credit = mixedCredit
+	}
+	if m.credit > 0 {
+		t.prepareMixed(m, except, old.prepared.Load())
+	}
+	return m
+}
+
+// mixedForClient is mixed, and notes that m has clients.
+func (t *Table) mixedForClient(m *mixedBackends, except map[string]bool) *appBackends {
+	if !m.hadClients.Load() {
+		m.hadClients.Store(true)
+	}
+	return t.mixed(m, except)
 }
 
 // mixed returns the backends of all apps but those in except. Each table that has m gives the same result.
@@ -125,6 +154,10 @@ func (t *Table) mixed(m *mixedBackends, except map[string]bool) *appBackends {
 	if p := m.prepared.Load(); p != nil {
 		return p
 	}
+	return t.prepareMixed(m, except, nil)
+}
+
+func (t *Table) prepareMixed(m *mixedBackends, except map[string]bool, similar *appBackends) *appBackends {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	targets := func(yield func(Target) bool) {
@@ -135,7 +168,7 @@ func (t *Table) mixed(m *mixedBackends, except map[string]bool) *appBackends {
 		}
 	}
 	if m.prepared.Load() == nil {
-		m.prepared.Store(t.group("", targets, appSettings{panicPercent: t.tuning.Panic}))
+		m.prepared.Store(t.group("", targets, appSettings{panicPercent: t.tuning.Panic}, similar))
 	}
 	return m.prepared.Load()
 }

@@ -11,7 +11,7 @@ import (
 )
 
 // A table is made from the one before. Only the apps that a change touches are prepared again, so the change takes time
-// for their backends and no others.
+// for their backends. A new region, position or round trip touches all apps.
 
 // appSettings is all that the backends of an app need from the services to be prepared.
 type appSettings struct {
@@ -93,7 +93,7 @@ func (t *Table) prepareApps(old *Table, stale map[string]bool, include func(*mes
 	apps, limited := make(map[string]*appBackends, len(stale)), map[string]*appBackends{}
 	areAllElsewhere := true
 	for app := range stale {
-		p := t.prepareApp(app, include)
+		p := t.prepareApp(app, old.apps.Get(app), include)
 		apps[app] = p
 		if p.hasTarget(func(target *Target) bool { return target.hardLimit > 0 }) {
 			limited[app] = p
@@ -108,17 +108,17 @@ func (t *Table) prepareApps(old *Table, stale map[string]bool, include func(*mes
 	hasSameServices := t.Snapshot.SharesServices(old.Snapshot)
 	t.all, t.noListener = old.all, old.noListener
 	if !hasSameServices || len(stale) > 0 {
-		t.all = &mixedBackends{}
+		t.all = t.nextMixed(old.all, t.hidden)
 	}
 	if len(t.elsewhere) == len(t.hidden) {
 		t.noListener = t.all
 	} else if !hasSameServices || !areAllElsewhere {
-		t.noListener = &mixedBackends{}
+		t.noListener = t.nextMixed(old.noListener, t.elsewhere)
 	}
 }
 
-// prepareApp returns the targets of an app, or nil if it has none.
-func (t *Table) prepareApp(app string, include func(*mesh.Backend) bool) *appBackends {
+// prepareApp returns the targets of an app, or nil if it has none. before are its last ones, or nil.
+func (t *Table) prepareApp(app string, before *appBackends, include func(*mesh.Backend) bool) *appBackends {
 	settings := t.settingsOf(app)
 	appSlots := t.countSlots(app, settings)
 	targets := func(yield func(Target) bool) {
@@ -128,13 +128,13 @@ func (t *Table) prepareApp(app string, include func(*mesh.Backend) bool) *appBac
 			}
 		}
 	}
-	if p := t.group(app, targets, settings); len(p.groups) > 0 {
+	if p := t.group(app, targets, settings, before); len(p.groups) > 0 {
 		return p
 	}
 	return nil
 }
 
-// admits reports whether a backend, which may be nil, may be picked for a client that is no POP.
+// admits reports whether a backend, which may be nil, may be picked. Table.withoutPOPs also leaves out POPs.
 func (t *Table) admits(b *mesh.Backend) bool {
 	return b != nil && b.Routable() && t.withheld.Get(b.ID) == Included
 }

@@ -83,8 +83,8 @@ func (s *Slots) addPeerConnections(id string, n int64) {
 	}
 }
 
-// prune deletes the slots that have no connections and for which keep returns false. removed has the ids for which
-// it has returned true at the last call, and no longer does. An older table may still hold a deleted slot, but no
+// prune deletes the slots that have no connections and for which keep returns false. removed has the ids of the
+// backends that have just left the table. An older table may still hold a deleted slot, but no
 // connection can be reserved on it.
 func (s *Slots) prune(removed []string, keep func(id string) bool) {
 	s.mu.Lock()
@@ -111,7 +111,7 @@ func (s *Slots) prune(removed []string, keep func(id string) bool) {
 	}
 }
 
-// list returns the slots that this POP has ever used. The caller must not change the slice, because other callers read it too.
+// list returns the slots that this POP has used or marked. The caller must not change the slice, because other callers read it too.
 func (s *Slots) list() []*Slot { return s.orEmpty().used.active.all() }
 
 // Connections returns how many connections this POP has with each backend that has any.

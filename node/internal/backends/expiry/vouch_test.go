@@ -71,3 +71,18 @@ func TestReplacedBackendReturnsWhenItsPOPHasVouchedForATTL(t *testing.T) {
 	want("before its POP can miss a heartbeat", testTTL-time.Second, "[web]", "eu")
 	want("after that", 2*time.Second, "[]", "eu")
 }
+
+func TestLateSilenceOfAFormerPOPLeavesTimeForAHeartbeat(t *testing.T) {
+	s, want := vouchedTest(t)
+	s.rows["web"].Silent = s.now.Add(-20 * testTTL)
+	want("just after its arrival", 2*time.Second, "[]", "eu")
+	want("without a heartbeat", 2*time.Second, "[web]", "eu")
+}
+
+func TestUpgradeOfItsPOPBringsNoBackendBack(t *testing.T) {
+	s, want := vouchedTest(t)
+	s.vouches = false
+	want("at an older POP", 2*testTTL, "[web]", "eu")
+	s.vouches = true
+	want("before the new process has written", 5*time.Second, "[web]", "eu")
+}

@@ -31,8 +31,14 @@ func (r *Registry) silentBackends() (ids []string) {
 	return ids
 }
 
+// cannotVouch reports whether the other POPs must not take this POP's reports for heartbeats.
+func (r *Registry) cannotVouch() bool {
+	isVouchedFor := func(b *mesh.Backend) bool { return b.Registration.POP == r.cfg.Self && !b.Registration.IsSilent() }
+	return r.ReplicationProblem() != "" || !r.replication.Ready() && mesh.Any(r.router.Snapshot().Where(mesh.Registered), isVouchedFor)
+}
+
 // silenceLocked returns since when a backend has sent no heartbeat, and whether its row must say so. That is after two
-// thirds of its TTL: an agent has missed a heartbeat by then, and all POPs learn it before the backend expires.
+// thirds of its TTL: an agent has missed a heartbeat by then, and the rest is for the way to the other POPs.
 func (r *Registry) silenceLocked(id string, reg *mesh.Registration, now time.Time) (since time.Time, isDue bool) {
 	if reg.POP != r.cfg.Self || reg.IsSilent() || expiry.InFuture(reg.Heartbeat, now) {
 		return since, false

@@ -15,16 +15,19 @@ func TestWhichHeartbeatsAreWritten(t *testing.T) {
 		change func(*mesh.Backend, *meshView)
 		want   bool
 	}{
-		"at rest":                       {func(*mesh.Backend, *meshView) {}, false},
-		"a POP of 1.1 is there":         {func(_ *mesh.Backend, v *meshView) { v.allVouch = false }, true},
-		"the agent has moved here":      {func(b *mesh.Backend, _ *meshView) { b.Registration.POP = "eu" }, true},
-		"the TTL has changed":           {func(b *mesh.Backend, _ *meshView) { b.Registration.TTL = time.Hour }, true},
-		"it fails no longer":            {func(b *mesh.Backend, _ *meshView) { b.Registration.Failing = "503" }, true},
-		"after a silence":               {func(b *mesh.Backend, _ *meshView) { b.Registration.Silent = now.Add(-time.Minute) }, true},
-		"the last one before a silence": {func(b *mesh.Backend, _ *meshView) { b.Registration.Silent = now }, false},
-		"the row is from the future":    {func(b *mesh.Backend, _ *meshView) { b.Registration.Heartbeat = now.Add(2 * time.Second) }, true},
-		"so is its silence":             {func(b *mesh.Backend, _ *meshView) { b.Registration.Silent = now.Add(time.Hour) }, true},
-		"the row is of a faster clock":  {func(b *mesh.Backend, _ *meshView) { b.Registration.Heartbeat = now.Add(time.Second / 2) }, false},
+		"at rest":                         {func(*mesh.Backend, *meshView) {}, false},
+		"a POP of 1.1 is there":           {func(_ *mesh.Backend, v *meshView) { v.allVouch = false }, true},
+		"the agent has moved here":        {func(b *mesh.Backend, _ *meshView) { b.Registration.POP = "eu" }, true},
+		"the TTL has changed":             {func(b *mesh.Backend, _ *meshView) { b.Registration.TTL = time.Hour }, true},
+		"it fails no longer":              {func(b *mesh.Backend, _ *meshView) { b.Registration.Failing = "503" }, true},
+		"its machine has started since":   {func(b *mesh.Backend, _ *meshView) { b.Registration.Failing = expiry.Unconfirmed }, false},
+		"the TTL changes after a silence": {func(b *mesh.Backend, _ *meshView) { b.Registration.Silent, b.Registration.TTL = now, time.Hour }, false},
+		"it is older than the TTL":        {func(b *mesh.Backend, v *meshView) { b.Registration.POP, v.now = "eu", now.Add(time.Hour) }, false},
+		"after a silence":                 {func(b *mesh.Backend, _ *meshView) { b.Registration.Silent = now.Add(-time.Minute) }, true},
+		"the last one before a silence":   {func(b *mesh.Backend, _ *meshView) { b.Registration.Silent = now }, false},
+		"the row is from the future":      {func(b *mesh.Backend, _ *meshView) { b.Registration.Heartbeat = now.Add(2 * time.Second) }, true},
+		"so is its silence":               {func(b *mesh.Backend, _ *meshView) { b.Registration.Silent = now.Add(time.Hour) }, true},
+		"the row is of a faster clock":    {func(b *mesh.Backend, _ *meshView) { b.Registration.Heartbeat = now.Add(time.Second / 2) }, false},
 		"another has registered at its address": {func(b *mesh.Backend, v *meshView) {
 			v.newest[b.Endpoint()] = expiry.Registration{Backend: "b", At: now.Add(-time.Second)}
 		}, true},
@@ -32,7 +35,7 @@ func TestWhichHeartbeatsAreWritten(t *testing.T) {
 		b := &mesh.Backend{ID: "a", Registration: &mesh.Registration{POP: "us", TTL: time.Minute, Heartbeat: now.Add(-time.Hour)}}
 		view := &meshView{newest: map[endpoint.Endpoint]expiry.Registration{}, now: now, allVouch: true}
 		c.change(b, view)
-		if got := r.isDueLocked(heartbeat{at: now}, b, view); got != c.want {
+		if got := r.isDueLocked(heartbeat{at: now, isNews: b.Registration.Failing == "503"}, b, view); got != c.want {
 			t.Errorf("%s: written %t, want %t", name, got, c.want)
 		}
 	}

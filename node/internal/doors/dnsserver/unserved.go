@@ -9,7 +9,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/ways"
 )
 
-// unservedInterval is the time between two checks of all backends, for the public zones.
+// unservedInterval is the time between two searches for apps that this POP cannot serve, for the public zones.
 const unservedInterval = time.Second
 
 // unservedApps are the apps of which no backend can serve. Public DNS sends clients to the POPs all

@@ -16,7 +16,7 @@ const (
 	activeWindow       = 100 * time.Millisecond
 )
 
-// A report that comes before the end of this POP's own commit, or up to noticeDelay after it, needs no
+// A report that comes before the end of this POP's own commit or checkpoint, or up to noticeDelay after it, needs no
 // frequent polls. The first one comes after pollAfterOwnCommit, in case it was about another program's write.
 const (
 	noticeDelay        = 3 * time.Millisecond
