@@ -63,7 +63,7 @@ func (f *popFleet) movePort(ctx context.Context, number int) error {
 
 func (f *popFleet) addAndRemove(ctx context.Context, number int) error {
 	i := f.cfg.backends + number
-	set := api.Patch{ID: new(backendID(i)), App: new(backendApp(number % f.cfg.backends)), IP: new(backendIP(i)), Port: new(int64(serverPort))}
+	set := api.Patch{ID: new(backendID(i)), App: new(backendApp(number % f.cfg.backends)), IP: new(backendIP(i)), Port: new(int64(serverPort)), Region: new("sa")}
 	if _, err := f.mesh[0].api.CreateBackend(ctx, set); err != nil {
 		return err
 	}
