@@ -35,6 +35,11 @@ func replicatingStore(t *testing.T) (*sqlite.Store, *sql.DB) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { db.Close() })
+	db.SetMaxOpenConns(1)
+	// After another program's checkpoint, Poll waits until the file is stable.
+	if _, err := db.Exec("PRAGMA wal_autocheckpoint = 0"); err != nil {
+		t.Fatal(err)
+	}
 	return store, db
 }
 
