@@ -9,7 +9,7 @@ import (
 )
 
 // TestHeartbeatsThroughAnUpgrade: POPs write heartbeats only while one of 1.1 is there. A backend that sends them stays
-// up through an upgrade POP by POP, a crash and a rollback. It expires on time when they stop.
+// up through an upgrade POP by POP, a crash and a rollback. It expires on time when they stop, and no restart brings it back.
 func TestHeartbeatsThroughAnUpgrade(t *testing.T) {
 	needs.Declare(t, needs.Time)
 	released := harness.BuildLastRelease(t)
@@ -42,6 +42,11 @@ func TestHeartbeatsThroughAnUpgrade(t *testing.T) {
 	receiver.SendHeartbeat(t, "sa-1", "", 200)
 	expectStaysUp(t, "sa-1", safeTTL/2, nil, m.POPs...)
 	harness.WaitForStateOnAll(t, safeTTL, m.POPs, "sa-1", "expired")
+	for _, p := range m.POPs {
+		p.Kill(t)
+		p.Start(t)
+		harness.WaitForStateOnAll(t, safeTTL/3, m.POPs, "sa-1", "expired")
+	}
 
 	restart(peer, released)
 	staysUp(safeTTL + time.Second)
