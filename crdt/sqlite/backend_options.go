@@ -8,8 +8,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/schema"
 )
 
-// An image has the table options in two parts. An option of a backend is one of that backend's rows, so its change costs
-// no more than that of a weight.
+// The table options is read in two parts. The options of a backend are read with its other rows, so that a change of one
+// does not make a POP read the options of all services.
 var (
 	optionsOfBackends = Options.where(isOptionOfBackend)
 	otherOptions      = Options.where("(" + isOptionOfBackend + ") IS NOT TRUE")

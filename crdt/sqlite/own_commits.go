@@ -17,7 +17,7 @@ type Commits struct {
 	Local uint64 // those that may have left something for Fold
 }
 
-// ownCommits is what a store knows of its transactions. It is safe for concurrent use.
+// ownCommits counts the transactions of a store, and schedules the poll that follows them. It is safe for concurrent use.
 type ownCommits struct {
 	all, local atomic.Uint64
 	lastAt     atomic.Pointer[time.Time]

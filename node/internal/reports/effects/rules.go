@@ -53,7 +53,9 @@ func (c *comparison) compareBroadRules() {
 		if app == "" {
 			where = "every app without such a rule of its own"
 		}
-		if isFirst || app != "" && (c.before.entrances(app) == nil || c.after.entrances(app) == nil) {
+		lacksEntrance := c.before.entrances(app) == nil || c.after.entrances(app) == nil
+		isUnreached := app != "" && lacksEntrance
+		if isFirst || isUnreached {
 			continue // it has no clients that could notice
 		}
 		was, is := deniedFamilies(old, app), deniedFamilies(now, app)
