@@ -30,6 +30,10 @@ func (e *Event) hidePaths(ctx context.Context) {
 }
 
 func (s *Server) status(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Query().Get("only") == "node" {
+		writeJSON(w, http.StatusOK, map[string]string{"node": s.cfg.Node})
+		return
+	}
 	st, err := s.pop.Status(r.Context())
 	for _, list := range [][]Warning{st.Warnings, st.Advice} {
 		for i := range list {
