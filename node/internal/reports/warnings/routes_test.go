@@ -1,6 +1,8 @@
 package warnings
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -50,5 +52,18 @@ func TestWhichWaysBypassARestriction(t *testing.T) {
 		if got := Bypasses(mesh.NewSnapshot(mesh.POP{}, p.rows, nil)); len(got) != c.want {
 			t.Errorf("%q beside %q: %v", c.web, c.side, got)
 		}
+	}
+}
+
+func TestManyBypassesOfOneAppAreCounted(t *testing.T) {
+	var p fakePOP
+	p.addService("web", ":80", "http", "1.1", "restrict_routes", "/admin status=404\n/login rate_limit=1/1m")
+	for i := range 3 * maxListedBypasses {
+		p.addService(fmt.Sprint("tenant", i), fmt.Sprint(":", 81+i), "http", "1.1", "restrict_routes", "/ to=web")
+	}
+	snap := mesh.NewSnapshot(mesh.POP{}, p.rows, nil)
+	all, listed := Bypasses(snap), listedBypasses(&view{snap: snap})
+	if len(all) != 60 || len(listed) != 11 || !strings.HasPrefix(listed[10].Text, "30 ways in all lead to the app web") {
+		t.Errorf("%d bypasses, listed as %v", len(all), listed)
 	}
 }
