@@ -1,7 +1,5 @@
 package metrics
 
-import "github.com/prometheus/client_golang/prometheus"
-
 var (
 	descKeys         = desc("affinity_keys", "Keys of --affinity-key that this POP knows a backend for. Expired keys count until the next cleanup.", "app")
 	descKeyMoves     = desc("affinity_key_moves_total", "Affinity keys that this POP has given another backend.")
@@ -10,13 +8,13 @@ var (
 	descKeyUnsent    = desc("affinity_keys_unsent_total", "New, moved or renewed affinity keys that were not sent to the other POPs, because too many were waiting.")
 )
 
-func (c *collector) affinityKeys(gauge, counter func(*prometheus.Desc, float64, ...string)) {
+func (c *collector) affinityKeys(out page) {
 	keys, counts := c.parts.Keys.Stats()
 	for app, n := range keys {
-		gauge(descKeys, float64(n), app)
+		out.gauge(descKeys, float64(n), app)
 	}
-	counter(descKeyMoves, float64(counts.Moves))
-	counter(descKeyReplaced, float64(counts.Replaced))
-	counter(descKeyEvictions, float64(counts.Evictions))
-	counter(descKeyUnsent, float64(counts.Unsent))
+	out.counter(descKeyMoves, float64(counts.Moves))
+	out.counter(descKeyReplaced, float64(counts.Replaced))
+	out.counter(descKeyEvictions, float64(counts.Evictions))
+	out.counter(descKeyUnsent, float64(counts.Unsent))
 }

@@ -2,7 +2,6 @@ package metrics
 
 import (
 	"github.com/edgeproxy/edgeproxy/dns"
-	"github.com/prometheus/client_golang/prometheus"
 )
 
 var (
@@ -17,22 +16,22 @@ var (
 )
 
 // dns collects the metrics of the DNS server.
-func (c *collector) dns(gauge, counter func(*prometheus.Desc, float64, ...string), out chan<- prometheus.Metric) {
+func (c *collector) dns(out page) {
 	if c.parts.DNS == nil {
 		return
 	}
 	st := c.parts.DNS.Stats()
 	for _, a := range st.Answers {
-		counter(descDNS, float64(a.N), a.Protocol, a.Rcode)
+		out.counter(descDNS, float64(a.N), a.Protocol, a.Rcode)
 	}
-	counter(descDNSDropped, float64(st.Dropped))
-	counter(descDNSLimited, float64(st.Limited))
-	counter(descDNSPanics, float64(st.Fell))
-	gauge(descDNSConns, float64(st.Connections))
+	out.counter(descDNSDropped, float64(st.Dropped))
+	out.counter(descDNSLimited, float64(st.Limited))
+	out.counter(descDNSPanics, float64(st.Fell))
+	out.gauge(descDNSConns, float64(st.Connections))
 	if c.cfg.Forwards {
-		counter(descDNSForward, float64(st.Forwarded[0]), "answered")
-		counter(descDNSForward, float64(st.Forwarded[1]), "failed")
+		out.counter(descDNSForward, float64(st.Forwarded[0]), "answered")
+		out.counter(descDNSForward, float64(st.Forwarded[1]), "failed")
 	}
-	counter(descDNSUnserved, float64(c.parts.DNS.UnservedAnswers()))
-	out <- histogram(descDNSDuration, dns.Bounds[:], st.Took[:], st.TookSum)
+	out.counter(descDNSUnserved, float64(c.parts.DNS.UnservedAnswers()))
+	out.histogram(descDNSDuration, dns.Bounds[:], st.Took[:], st.TookSum)
 }

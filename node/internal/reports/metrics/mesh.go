@@ -6,7 +6,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
 	"github.com/edgeproxy/edgeproxy/node/internal/replica/replication"
-	"github.com/prometheus/client_golang/prometheus"
 )
 
 var (
@@ -37,46 +36,46 @@ var (
 )
 
 // mesh collects the metrics of the membership and the replication.
-func (c *collector) mesh(gauge, counter func(*prometheus.Desc, float64, ...string), out chan<- prometheus.Metric) {
+func (c *collector) mesh(out page) {
 	status := map[string]int{membership.StatusAlive: 0, membership.StatusFailed: 0, membership.StatusLeft: 0, membership.StatusLeaving: 0}
 	for _, x := range c.pop.Replication().Membership.Members() {
 		status[x.Status]++
 	}
 	for name, n := range status {
-		gauge(descMembers, float64(n), name)
+		out.gauge(descMembers, float64(n), name)
 	}
 	m := c.pop.Replication().Metrics(context.Background())
 	if d := m.Digest; d != nil {
-		gauge(descRecords, float64(d.Rows))
-		gauge(descTombstones, float64(d.Tombstones))
-		gauge(descKept, float64(d.Kept))
-		gauge(descQuarantine, float64(d.Quarantined))
+		out.gauge(descRecords, float64(d.Rows))
+		out.gauge(descTombstones, float64(d.Tombstones))
+		out.gauge(descKept, float64(d.Kept))
+		out.gauge(descQuarantine, float64(d.Quarantined))
 	}
-	gauge(descMissing, float64(m.Missing))
-	gauge(descDisk, boolValue(m.DiskProblem))
-	gauge(descOffset, m.Offset.Seconds())
-	counter(descApplied, float64(m.Counts.Changed))
-	counter(descLate, float64(m.Counts.Late))
-	counter(descConflicts, float64(m.Counts.Conflicts))
-	counter(descRefused, float64(m.Counts.Refused))
-	counter(descHeld, float64(m.Counts.Held))
-	out <- histogram(descDelay, replication.DelayBounds[:], m.Counts.Delays[:], m.Counts.DelaySum)
+	out.gauge(descMissing, float64(m.Missing))
+	out.gauge(descDisk, boolValue(m.DiskProblem))
+	out.gauge(descOffset, m.Offset.Seconds())
+	out.counter(descApplied, float64(m.Counts.Changed))
+	out.counter(descLate, float64(m.Counts.Late))
+	out.counter(descConflicts, float64(m.Counts.Conflicts))
+	out.counter(descRefused, float64(m.Counts.Refused))
+	out.counter(descHeld, float64(m.Counts.Held))
+	out.histogram(descDelay, replication.DelayBounds[:], m.Counts.Delays[:], m.Counts.DelaySum)
 	for _, p := range m.Peers {
-		gauge(descPeerUp, boolValue(p.Connected), p.Node)
-		gauge(descPeerLag, p.Lag.Seconds(), p.Node)
-		gauge(descPeerQueue, float64(p.Queued), p.Node)
-		gauge(descPeerOffset, p.Offset.Seconds(), p.Node)
-		gauge(descPeerDetour, boolValue(p.Via != ""), p.Node)
+		out.gauge(descPeerUp, boolValue(p.Connected), p.Node)
+		out.gauge(descPeerLag, p.Lag.Seconds(), p.Node)
+		out.gauge(descPeerQueue, float64(p.Queued), p.Node)
+		out.gauge(descPeerOffset, p.Offset.Seconds(), p.Node)
+		out.gauge(descPeerDetour, boolValue(p.Via != ""), p.Node)
 		if p.Connected {
-			gauge(descPeerRTT, p.RTT.Seconds(), p.Node)
+			out.gauge(descPeerRTT, p.RTT.Seconds(), p.Node)
 		}
-		counter(descPeerBytes, float64(p.BytesIn), p.Node, "in")
-		counter(descPeerBytes, float64(p.BytesOut), p.Node, "out")
-		counter(descPeerRecords, float64(p.RecordsIn), p.Node, "in")
-		counter(descPeerRecords, float64(p.RecordsOut), p.Node, "out")
+		out.counter(descPeerBytes, float64(p.BytesIn), p.Node, "in")
+		out.counter(descPeerBytes, float64(p.BytesOut), p.Node, "out")
+		out.counter(descPeerRecords, float64(p.RecordsIn), p.Node, "in")
+		out.counter(descPeerRecords, float64(p.RecordsOut), p.Node, "out")
 	}
 	for event, n := range streamEvents(m.Streams) {
-		counter(descStream, float64(n), event)
+		out.counter(descStream, float64(n), event)
 	}
 }
 

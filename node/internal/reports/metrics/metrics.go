@@ -8,7 +8,12 @@ package metrics
 import (
 	"net/http"
 	"strings"
-	"time"
+
+	"github.com/klauspost/compress/gzip"
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"github.com/rs/zerolog"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
@@ -32,10 +37,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/traffic/wgoverlay"
 	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
-	"github.com/rs/zerolog"
 )
 
 // Config has the properties of a POP that do not change.
@@ -84,9 +85,9 @@ type POP interface {
 // Handler returns the handler for /metrics. Each POP has a registry of its own, so that
 // several can run in one process.
 func Handler(cfg Config, parts Parts, pop POP, log zerolog.Logger) http.Handler {
-	reg, c := prometheus.NewRegistry(), &collector{cfg, parts, pop, log}
-	reg.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), c)
-	return c.handler(promhttp.HandlerFor(reg, promhttp.HandlerOpts{ErrorLog: promErrors{log}}))
+	process := prometheus.NewRegistry()
+	process.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	return &collector{cfg, parts, pop, promhttp.HandlerFor(process, promhttp.HandlerOpts{ErrorLog: promErrors{log}}), log}
 }
 
 type promErrors struct{ log zerolog.Logger }
@@ -96,14 +97,42 @@ func (p promErrors) Println(v ...any) { p.log.Error().Interface("err", v).Msg("c
 // collector reads the counters when metrics are requested, so that counting costs a
 // connection only an atomic add.
 type collector struct {
-	cfg   Config
-	parts Parts
-	pop   POP
-	log   zerolog.Logger
+	cfg     Config
+	parts   Parts
+	pop     POP
+	process http.Handler // serves the metrics of Go and of the process
+	log     zerolog.Logger
 }
 
-func desc(name, help string, labels ...string) *prometheus.Desc {
-	return prometheus.NewDesc("edgeproxy_"+name, help, labels, nil)
+// compressed writes a response through gzip.
+type compressed struct {
+	http.ResponseWriter
+	gzip *gzip.Writer
+}
+
+func (c compressed) Write(b []byte) (int, error) { return c.gzip.Write(b) }
+
+// ServeHTTP responds with the metrics of the process, of the POP, and of the backends.
+func (c *collector) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if strings.Contains(r.Header.Get("Accept-Encoding"), "gzip") {
+		w.Header().Set("Content-Encoding", "gzip")
+		z, _ := gzip.NewWriterLevel(w, gzip.BestSpeed) // fails for no level that exists
+		defer z.Close()
+		w = compressed{w, z}
+	}
+	r = r.Clone(r.Context())
+	r.Header.Del("Accept") // all parts must have the text format
+	r.Header.Del("Accept-Encoding")
+	c.process.ServeHTTP(w, r)
+	out := page{}
+	c.collect(out)
+	err := out.writeTo(w)
+	if err == nil {
+		err = c.writeBackendMetrics(w)
+	}
+	if err != nil {
+		c.log.Debug().Err(err).Msg("cannot send the complete metrics response")
+	}
 }
 
 var (
@@ -132,43 +161,31 @@ var (
 	descChecks = desc("health_checks_total", "Health checks that this POP ran, by result.", "result")
 )
 
-// Describe implements prometheus.Collector. It describes nothing, which makes this an
-// unchecked collector: the label values change with the backends.
-func (c *collector) Describe(chan<- *prometheus.Desc) {}
-
-// Collect implements prometheus.Collector.
-func (c *collector) Collect(out chan<- prometheus.Metric) {
-	send := func(d *prometheus.Desc, kind prometheus.ValueType, v float64, labels []string) {
-		for i, text := range labels { // a file's name can be anything, and one label that is not UTF-8 ends the whole scrape
-			labels[i] = strings.ToValidUTF8(text, "\uFFFD")
-		}
-		out <- prometheus.MustNewConstMetric(d, kind, v, labels...)
-	}
-	gauge := func(d *prometheus.Desc, v float64, labels ...string) { send(d, prometheus.GaugeValue, v, labels) }
-	counter := func(d *prometheus.Desc, v float64, labels ...string) { send(d, prometheus.CounterValue, v, labels) }
-	gauge(descBuild, 1, c.cfg.Version, c.cfg.Node, c.cfg.Region, sqlite.Driver)
-	gauge(descReady, boolValue(len(c.pop.NotReady()) == 0))
-	gauge(descBindings, float64(c.parts.Router.Bindings()))
-	counter(descReads, float64(c.pop.Reads()))
-	gauge(descWatchers, float64(c.parts.Events.Watchers()))
-	gauge(descGeo, float64(c.parts.Countries.Info().Built.Unix()), c.parts.Countries.Info().Source)
-	gauge(descGeoOK, boolValue(c.parts.Countries.Err() == nil))
+// collect adds all metrics except those of single backends.
+func (c *collector) collect(out page) {
+	out.gauge(descBuild, 1, c.cfg.Version, c.cfg.Node, c.cfg.Region, sqlite.Driver)
+	out.gauge(descReady, boolValue(len(c.pop.NotReady()) == 0))
+	out.gauge(descBindings, float64(c.parts.Router.Bindings()))
+	out.counter(descReads, float64(c.pop.Reads()))
+	out.gauge(descWatchers, float64(c.parts.Events.Watchers()))
+	out.gauge(descGeo, float64(c.parts.Countries.Info().Built.Unix()), c.parts.Countries.Info().Source)
+	out.gauge(descGeoOK, boolValue(c.parts.Countries.Err() == nil))
 	dropped, _ := logwriter.Dropped()
-	counter(descDropped, float64(dropped))
+	out.counter(descDropped, float64(dropped))
 
 	st := c.parts.Server.Metrics.Stats()
-	gauge(descActive, float64(st.Active))
-	counter(descAccepted, float64(st.Accepted))
-	counter(descAccErr, float64(st.AcceptErrors))
-	counter(descAccPause, float64(st.AcceptPauses))
-	counter(descRights, float64(st.RightWaits))
+	out.gauge(descActive, float64(st.Active))
+	out.counter(descAccepted, float64(st.Accepted))
+	out.counter(descAccErr, float64(st.AcceptErrors))
+	out.counter(descAccPause, float64(st.AcceptPauses))
+	out.counter(descRights, float64(st.RightWaits))
 	for how, count := range st.Ended {
-		counter(descEnded, float64(count), how)
+		out.counter(descEnded, float64(count), how)
 	}
-	out <- histogram(descConnect, proxy.ConnectBounds[:], st.Connects[:], st.ConnectSum)
-	c.requests(counter, out)
-	c.outcomes(gauge, counter)
-	c.affinityKeys(gauge, counter)
+	out.histogram(descConnect, proxy.ConnectBounds[:], st.Connects[:], st.ConnectSum)
+	c.requests(out)
+	c.outcomes(out)
+	c.affinityKeys(out)
 
 	left := map[string]int{sqlite.Backends.Name: 0, sqlite.BackendOptions.Name: 0, sqlite.BackendPops.Name: 0, sqlite.Services.Name: 0, sqlite.PopMaintenance.Name: 0, sqlite.DNSRecords.Name: 0, sqlite.ServiceCerts.Name: 0, sqlite.ServiceOptions.Name: 0, sqlite.Options.Name: 0, sqlite.ClientRules.Name: 0, sqlite.Registrations.Name: 0}
 	last := mesh.Problem{}
@@ -179,13 +196,13 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		last = p
 	}
 	for table, count := range left {
-		gauge(descProblems, float64(count), table)
+		out.gauge(descProblems, float64(count), table)
 	}
 	ok, failed := c.parts.Health.Checks()
-	counter(descChecks, float64(ok), "ok")
-	counter(descChecks, float64(failed), "failed")
+	out.counter(descChecks, float64(ok), "ok")
+	out.counter(descChecks, float64(failed), "failed")
 	for app, open := range c.parts.Server.ServiceConnections() {
-		gauge(descService, float64(open), app)
+		out.gauge(descService, float64(open), app)
 	}
 	bad, listed := 0, map[string]bool{}
 	for _, c := range c.parts.Certificates.List() {
@@ -193,40 +210,29 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 			bad++
 		} else if !listed[c.File] { // a spare certificate can have the names of another one
 			listed[c.File] = true
-			gauge(descCert, float64(c.NotAfter.Unix()), c.File)
+			out.gauge(descCert, float64(c.NotAfter.Unix()), c.File)
 			if strings.HasPrefix(c.File, certificates.OrderedPrefix) {
-				gauge(descCertFrom, float64(c.NotBefore.Unix()), c.File)
+				out.gauge(descCertFrom, float64(c.NotBefore.Unix()), c.File)
 			}
 		}
 	}
-	gauge(descCertBad, float64(bad))
+	out.gauge(descCertBad, float64(bad))
 	seen := map[[3]string]bool{}
 	for _, f := range c.pop.Faults() {
 		if key := [3]string{f.POP, f.App, f.Listen}; !seen[key] {
 			seen[key] = true
-			gauge(descFault, 1, f.POP, f.App, f.Listen)
+			out.gauge(descFault, 1, f.POP, f.App, f.Listen)
 		}
 	}
-	c.apps(gauge)
-	c.registry(gauge, counter)
-	c.overlay(gauge, counter)
-	c.tunnels(counter)
-	c.anycast(gauge)
-	c.dns(gauge, counter, out)
+	c.apps(out)
+	c.registry(out)
+	c.overlay(out)
+	c.tunnels(out)
+	c.anycast(out)
+	c.dns(out)
 	if c.pop.Replication() != nil {
-		c.mesh(gauge, counter, out)
+		c.mesh(out)
 	}
-}
-
-// histogram converts counts to a histogram. counts has one value for each bound, and one
-// more for everything above the last.
-func histogram(desc *prometheus.Desc, bounds []time.Duration, counts []uint64, sum time.Duration, labels ...string) prometheus.Metric {
-	buckets, total := make(map[float64]uint64, len(bounds)), uint64(0)
-	for i, bound := range bounds {
-		total += counts[i]
-		buckets[bound.Seconds()] = total
-	}
-	return prometheus.MustNewConstHistogram(desc, total+counts[len(bounds)], sum.Seconds(), buckets, labels...)
 }
 
 func boolValue(b bool) float64 {
@@ -239,6 +245,6 @@ func boolValue(b bool) float64 {
 var descAnycast = desc("anycast_announced", "Whether this POP announces its anycast address.")
 
 // anycast collects the metric of the anycast address.
-func (c *collector) anycast(gauge func(*prometheus.Desc, float64, ...string)) {
-	gauge(descAnycast, boolValue(c.parts.Announcer.Announced()))
+func (c *collector) anycast(out page) {
+	out.gauge(descAnycast, boolValue(c.parts.Announcer.Announced()))
 }

@@ -2,12 +2,10 @@ package metrics
 
 import (
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/node/internal/reports/outcomes"
-	"github.com/prometheus/client_golang/prometheus"
 )
 
 var (
@@ -18,21 +16,21 @@ var (
 )
 
 // outcomes collects what becomes of clients, and the warnings.
-func (c *collector) outcomes(gauge, counter func(*prometheus.Desc, float64, ...string)) {
+func (c *collector) outcomes(out page) {
 	for app, counts := range outcomes.Totals(c.parts.Server, c.parts.Router.Snapshot()) {
 		for o, n := range counts {
 			if o := outcome.Outcome(o); o != outcome.Cached {
-				counter(descClients, float64(n), app, o.String())
+				out.counter(descClients, float64(n), app, o.String())
 			}
 		}
 	}
 	for _, f := range c.parts.Outcomes.Failing(time.Now()) {
-		gauge(descAppFails, 1, f.POP, f.App, f.Reason)
+		out.gauge(descAppFails, 1, f.POP, f.App, f.Reason)
 	}
 	for _, w := range slices.Concat(c.parts.Warnings.List()) {
-		gauge(descWarning, 1, w.Help, w.Severity, strings.ToValidUTF8(w.Subject, "?"))
+		out.gauge(descWarning, 1, w.Help, w.Severity, w.Subject)
 	}
 	for app, w := range c.pop.Unusable() {
-		gauge(descUnusable, boolValue(w.Text != ""), app)
+		out.gauge(descUnusable, boolValue(w.Text != ""), app)
 	}
 }

@@ -1,9 +1,5 @@
 package metrics
 
-import (
-	"github.com/prometheus/client_golang/prometheus"
-)
-
 var (
 	descWGUp        = desc("wg_up", "1 while the WireGuard overlay is configured without errors. Absent if the overlay is off.", "mode")
 	descWGProblems  = desc("wg_problems", "Problems in the WireGuard overlay, such as an address conflict or a tunnel without a handshake.")
@@ -14,27 +10,27 @@ var (
 )
 
 // overlay collects the metrics of this POP's tunnels.
-func (c *collector) overlay(gauge, counter func(*prometheus.Desc, float64, ...string)) {
+func (c *collector) overlay(out page) {
 	v, err := c.parts.Overlay.Status()
 	if v.Mode == "off" {
 		return
 	}
-	gauge(descWGUp, boolValue(err == nil && v.Error == "" && v.Mode != ""), v.Mode)
-	gauge(descWGProblems, float64(len(v.Problems)))
+	out.gauge(descWGUp, boolValue(err == nil && v.Error == "" && v.Mode != ""), v.Mode)
+	out.gauge(descWGProblems, float64(len(v.Problems)))
 	for _, p := range v.Peers {
 		if len(p.AllowedIPs) == 0 {
 			continue // an old or a next key of a POP, which has its tunnel under another key
 		}
 		if !p.Handshake.IsZero() {
-			gauge(descWGHandshake, float64(p.Handshake.Unix()), p.Name, p.Kind)
+			out.gauge(descWGHandshake, float64(p.Handshake.Unix()), p.Name, p.Kind)
 		}
-		counter(descWGBytes, float64(p.Received), p.Name, p.Kind, "in")
-		counter(descWGBytes, float64(p.Sent), p.Name, p.Kind, "out")
+		out.counter(descWGBytes, float64(p.Received), p.Name, p.Kind, "in")
+		out.counter(descWGBytes, float64(p.Sent), p.Name, p.Kind, "out")
 		if p.Loss != nil {
-			gauge(descWGLoss, *p.Loss, p.Name, p.Kind)
+			out.gauge(descWGLoss, *p.Loss, p.Name, p.Kind)
 		}
 		if p.RTT != nil {
-			gauge(descWGRTT, *p.RTT/1e3, p.Name, p.Kind)
+			out.gauge(descWGRTT, *p.RTT/1e3, p.Name, p.Kind)
 		}
 	}
 }

@@ -3,7 +3,6 @@ package metrics
 import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/node/internal/backends/registry"
-	"github.com/prometheus/client_golang/prometheus"
 )
 
 var (
@@ -15,15 +14,15 @@ var (
 	descUnregistered  = desc("registrations_deleted_total", "Registered backends that this POP deleted because their heartbeats had stopped.")
 )
 
-func (c *collector) registry(gauge, counter func(*prometheus.Desc, float64, ...string)) {
+func (c *collector) registry(out page) {
 	var n api.BackendCounts
 	registry.Count(c.parts.Router.Snapshot(), &n)
-	gauge(descRegistered, float64(n.Registered))
-	gauge(descExpired, float64(n.Expired))
-	gauge(descFailing, float64(n.Failing))
+	out.gauge(descRegistered, float64(n.Registered))
+	out.gauge(descExpired, float64(n.Expired))
+	out.gauge(descFailing, float64(n.Failing))
 	counts := c.parts.Registrations
-	counter(descRegistrations, float64(counts.Registrations.Load()))
-	counter(descHeartbeats, float64(counts.Heartbeats.Load()), "ok")
-	counter(descHeartbeats, float64(counts.Unknown.Load()), "unknown")
-	counter(descUnregistered, float64(counts.Deleted.Load()))
+	out.counter(descRegistrations, float64(counts.Registrations.Load()))
+	out.counter(descHeartbeats, float64(counts.Heartbeats.Load()), "ok")
+	out.counter(descHeartbeats, float64(counts.Unknown.Load()), "unknown")
+	out.counter(descUnregistered, float64(counts.Deleted.Load()))
 }
