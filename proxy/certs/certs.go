@@ -2,7 +2,7 @@
 // files that change.
 //
 //	store, err := certs.Open("/etc/edgeproxy/certs", log)
-//	go store.Run(ctx) // reloads changed files every second
+//	go store.Run(ctx) // reloads changed files within two seconds
 //	config := &tls.Config{GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 //		return store.GetCertificate(hello, []string{"www.example.com"})
 //	}}
@@ -19,7 +19,6 @@ package certs
 
 import (
 	"cmp"
-	"context"
 	"crypto/x509"
 	"fmt"
 	"path/filepath"
@@ -29,12 +28,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
 	"github.com/rs/zerolog"
+
+	"github.com/edgeproxy/edgeproxy/internal/system/filewatch"
 )
 
 const (
-	pollInterval = time.Second
 	warnBefore   = 14 * 24 * time.Hour // before a certificate expires
 	warnInterval = 24 * time.Hour      // between two warnings
 	stableAge    = 2 * time.Second     // a younger file may change again without a new modification time
@@ -53,6 +52,8 @@ type Store struct {
 	finder  finder
 	pairs   map[string]*pair
 	ordered []*pair // from SetOrdered, sorted by name
+
+	hasNewOrdered bool // since the last scan
 }
 
 // Problem describes what is wrong with a file. If the file contained a certificate before, that one
@@ -87,7 +88,7 @@ func EndsSoon(notBefore, notAfter, now time.Time) bool {
 // Errors in files are in Problems.
 func Open(dir string, log zerolog.Logger) (*Store, error) {
 	s := newStore(dir, log, time.Now)
-	if err := s.scan(); err != nil {
+	if err := s.scan(nil); err != nil {
 		return nil, fmt.Errorf("cannot load certificates: %w: set cert_dir to a directory that this user can read", err)
 	}
 	return s, nil
@@ -100,27 +101,21 @@ func newStore(dir string, log zerolog.Logger, now func() time.Time) *Store {
 	return s
 }
 
-// Run reloads changed files every second until ctx ends. It returns nil.
-func (s *Store) Run(ctx context.Context) error {
-	tick := ticks.NewTicker(pollInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-tick.C:
-			s.Reload()
-		}
-	}
-}
-
 // Reload loads new and changed files now.
 func (s *Store) Reload() {
-	if err := s.scan(); err != nil {
-		s.mu.Lock()
-		defer s.mu.Unlock()
+	_ = s.reload(nil) // Problems has the error
+}
+
+// reload is Reload. It adds all that it reads to watch, which may be nil. It returns an error if the system has refused to
+// read a file or a directory.
+func (s *Store) reload(watch *filewatch.Watch) error {
+	err := s.scan(watch)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err != nil {
 		s.report([]Problem{{File: ".", Message: withoutPath(err).Error()}}) // loaded certificates stay in use
 	}
+	return cmp.Or(err, s.finder.readErr)
 }
 
 // Problems returns the current problems, sorted by file.
@@ -140,12 +135,13 @@ func (s *Store) Info() []Info {
 
 // scan loads new and changed files and publishes a new index if anything has changed. It returns an
 // error if it cannot read the directory.
-func (s *Store) scan() error {
+func (s *Store) scan(watch *filewatch.Watch) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var found []candidate
 	var err error
 	if s.dir != "" {
+		s.finder.watch = watch
 		if found, err = s.finder.find(s.dir, s.now()); err != nil {
 			return err
 		}
@@ -175,6 +171,7 @@ func (s *Store) scan() error {
 		problems = append(problems, p.problems(now)...)
 	}
 	s.report(problems)
+	s.hasNewOrdered = false
 	if changed {
 		s.index.Store(s.newIndexLocked())
 	}

@@ -1,13 +1,17 @@
 package certs
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 	"unicode/utf8"
+
+	"github.com/edgeproxy/edgeproxy/internal/system/filewatch"
 )
 
 // extensions are those of the files that are read. The last two are for HAProxy's name.pem.rsa.
@@ -15,21 +19,24 @@ var extensions = []string{".pem", ".crt", ".cer", ".cert", ".der", ".key", ".rsa
 
 // finder finds the certificates in a directory. It reads only files that are new or have changed.
 type finder struct {
-	known  map[string]*file // from the last search, by name
-	others []*file          // files with another extension, without those in subdirectories
+	known   map[string]*file // from the last search, by name
+	others  []*file          // files with another extension, without those in subdirectories
+	watch   *filewatch.Watch // gets each path before it is read; may be nil
+	readErr error            // of a system call in the last search; it may pass without a change of the files
 }
 
 // find returns the certificates in dir and its direct subdirectories, and the files that cannot be used.
 func (x *finder) find(dir string, now time.Time) ([]candidate, error) {
 	read := map[string]*file{}
-	x.others = nil
+	x.others, x.readErr = nil, nil
 	all, subdirs, err := x.findIn(dir, "", read, now)
 	if err != nil {
 		return nil, err
 	}
 	for _, subdir := range subdirs {
 		found, _, err := x.findIn(dir, subdir, read, now)
-		if err != nil && subdir != "lost+found" {
+		if err != nil {
+			x.readErr = err
 			found = []candidate{{file: printable(subdir), err: withoutPath(err)}}
 		}
 		all = append(all, found...)
@@ -66,6 +73,7 @@ func readOther(path, name string, known *file, now time.Time) *file {
 
 // findIn returns the candidates and the subdirectories of one directory, and adds its files to read.
 func (x *finder) findIn(dir, subdir string, read map[string]*file, now time.Time) (found []candidate, subdirs []string, err error) {
+	x.watch.Add(filepath.Join(dir, subdir))
 	entries, err := os.ReadDir(filepath.Join(dir, subdir))
 	if err != nil {
 		return nil, nil, err
@@ -75,15 +83,20 @@ func (x *finder) findIn(dir, subdir string, read map[string]*file, now time.Time
 	for _, e := range entries {
 		path, name := filepath.Join(dir, subdir, e.Name()), printable(filepath.Join(subdir, e.Name()))
 		switch ext := strings.ToLower(filepath.Ext(path)); {
-		case strings.HasPrefix(e.Name(), "."):
+		case strings.HasPrefix(e.Name(), "."), e.Name() == "lost+found":
 		case e.IsDir() || e.Type()&os.ModeSymlink != 0 && isDir(path):
 			subdirs = append(subdirs, e.Name())
 		case slices.Contains(extensions, ext):
+			x.watch.Add(path)
 			read[name] = readFile(path, name, x.known[name], now)
 			files = append(files, read[name])
+			if errno, ok := errors.AsType[syscall.Errno](read[name].err); ok {
+				x.readErr = &os.PathError{Op: "read", Path: path, Err: errno}
+			}
 		case ext == ".pfx" || ext == ".p12":
 			archives = append(archives, candidate{file: name, err: errPKCS12})
 		case subdir == "":
+			x.watch.Add(path)
 			read[name] = readOther(path, name, x.known[name], now)
 			x.others = append(x.others, read[name])
 		}

@@ -43,7 +43,7 @@ func (s *Store) SetOrdered(all []Ordered) {
 	}
 	slices.SortStableFunc(next, func(a, b *pair) int { return strings.Compare(a.file, b.file) })
 	if !slices.Equal(next, s.ordered) {
-		s.ordered = next
+		s.ordered, s.hasNewOrdered = next, true
 		s.index.Store(s.newIndexLocked())
 	}
 }

@@ -1,0 +1,12 @@
+// Package filewatch tells whether files have changed, so that a caller need not read them again to find out.
+//
+//	w := filewatch.New()
+//	defer w.Close()
+//	w.Add(path) // before it is read
+//	if w.IsQuiet() {
+//		// path leads to the same file, and that has not changed
+//	}
+//
+// A watch is never quiet if the kernel may miss a change: on a network file system, at the limit of inotify's watches,
+// and on other systems than Linux. Err says why. It does miss writes through shared memory (mmap).
+package filewatch
