@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"net/netip"
 	"os"
-	"sync/atomic"
 )
 
 // Buffer holds bytes: few in memory, more in a file. It is not safe for concurrent use. The zero value is empty, and
@@ -12,7 +11,9 @@ import (
 type Buffer struct {
 	store     *Store
 	client    netip.Prefix // invalid if the buffer may not have a file
-	maxMemory int64
+	maxMemory int32        // short, because each request has a Buffer
+	batches   bool         // it collects bytes in memory also while it has a file
+	isLent    bool         // Bytes has returned memory, which therefore must not go back to the pool
 
 	file     *os.File
 	fileSize int64  // counted by the store; it never shrinks
@@ -26,24 +27,39 @@ func (s *Store) NewBuffer(client netip.Addr) Buffer {
 		return s.NewMemoryBuffer(s.limits.BodyMemory)
 	}
 	prefix, _ := client.Prefix(min(client.BitLen(), 64)) // the length is valid
-	return Buffer{store: s, client: prefix, maxMemory: s.limits.BodyMemory}
+	return Buffer{store: s, client: prefix, maxMemory: int32(s.limits.BodyMemory)}
+}
+
+// NewUploadBuffer is NewBuffer for a body that is received whole before it is sent on. It makes fewer and larger writes to its file.
+func (s *Store) NewUploadBuffer(client netip.Addr) Buffer {
+	b := s.NewBuffer(client)
+	b.batches = true
+	return b
 }
 
 // NewMemoryBuffer returns a buffer for up to limit bytes that never has a file.
-func (s *Store) NewMemoryBuffer(limit int64) Buffer { return Buffer{store: s, maxMemory: limit} }
+func (s *Store) NewMemoryBuffer(limit int64) Buffer {
+	return Buffer{store: s, maxMemory: int32(limit)}
+}
 
 // Len returns the number of bytes in the buffer.
 func (b *Buffer) Len() int64 { return b.inFile + int64(len(b.memory)) }
 
-// Bytes returns the contents, or false if some are in a file.
-func (b *Buffer) Bytes() ([]byte, bool) { return b.memory, b.inFile == 0 }
+// Bytes returns the contents, or nil if some are in a file. They stay valid after Release.
+func (b *Buffer) Bytes() []byte {
+	if b.inFile > 0 {
+		return nil
+	}
+	b.isLent = true
+	return b.memory
+}
 
 // Append adds p in any case. It returns false if p is beyond a limit. Then nothing more may be added.
 func (b *Buffer) Append(p []byte) bool {
 	if len(p) == 0 {
 		return true
 	}
-	if b.inFile == 0 && b.growMemory(len(p)) {
+	if mayUseMemory := b.inFile == 0 || b.batches; mayUseMemory && b.growMemory(len(p)) {
 		b.memory = append(b.memory, p...)
 		return true
 	}
@@ -59,32 +75,6 @@ func (b *Buffer) Append(p []byte) bool {
 	used, _ := b.sharedMemory()
 	used.Add(int64(cap(b.memory) - before))
 	return false
-}
-
-// sharedMemory returns the memory of all buffers of this kind, and its limit.
-func (b *Buffer) sharedMemory() (used *atomic.Int64, limit int64) {
-	if b.client.IsValid() {
-		return &b.store.spillable, min(b.store.limits.Spill, b.store.memoryBudget()/4)
-	}
-	return &b.store.memory, min(b.store.limits.Memory, b.store.memoryBudget())
-}
-
-// growMemory makes room for n more bytes in memory. It returns false if that would exceed a limit.
-func (b *Buffer) growMemory(n int) bool {
-	have, need := int64(cap(b.memory)), int64(len(b.memory)+n)
-	if need > b.maxMemory {
-		return false
-	}
-	if need <= have {
-		return true
-	}
-	capacity := min(max(need, 2*have), b.maxMemory)
-	if used, limit := b.sharedMemory(); used.Add(capacity-have) > limit {
-		used.Add(have - capacity)
-		return false
-	}
-	b.memory = append(make([]byte, 0, capacity), b.memory...)
-	return true
 }
 
 // spill moves the bytes in memory to the file, and adds p there.
@@ -182,12 +172,4 @@ func (b *Buffer) Release() {
 		b.store.releaseDisk(b.client, usage{b.fileSize, 1})
 	}
 	b.file, b.fileSize, b.inFile = nil, 0, 0
-}
-
-func (b *Buffer) releaseMemory() {
-	if b.memory != nil {
-		used, _ := b.sharedMemory()
-		used.Add(-int64(cap(b.memory)))
-		b.memory = nil
-	}
 }
