@@ -24,7 +24,7 @@ func (n *Node) Undo(ctx context.Context, u api.Undo) (api.Undone, error) {
 	defer n.listeners.CatchUp(ctx)
 	// The data layer may be replaced while the store writes.
 	catchUp := func(ctx context.Context) error { return n.db.Loader().CatchUp(ctx) }
-	return changes.Undo(ctx, n.db.Store(), catchUp, admin.WatchUndo(ctx, &n.popAdmin), u)
+	return changes.Undo(ctx, n.db.Store(), n.router.Snapshot(), catchUp, admin.WatchUndo(ctx, &n.popAdmin), u)
 }
 
 // recentChanges returns the changes within a duration before now, the latest first.

@@ -3,15 +3,16 @@ package schema
 import (
 	"reflect"
 	"strings"
+	"sync"
 )
 
 // Given returns the fields of a struct of the API that are not zero, by JSON key. For a pointer it returns the
 // value that it points to.
 func Given(from any) map[string]any {
-	values := map[string]any{}
-	for field, v := range reflect.ValueOf(from).Fields() {
-		if !v.IsZero() {
-			values[jsonKey(field)] = reflect.Indirect(v).Interface()
+	values, fields := map[string]any{}, reflect.ValueOf(from)
+	for i, key := range jsonKeys(fields.Type()) {
+		if v := fields.Field(i); !v.IsZero() {
+			values[key] = reflect.Indirect(v).Interface()
 		}
 	}
 	return values
@@ -20,8 +21,9 @@ func Given(from any) map[string]any {
 // Fill sets the fields of the struct that into points to. values are by JSON key; nil values and keys without a
 // field are ignored.
 func Fill(into any, values map[string]any) {
-	for field, v := range reflect.ValueOf(into).Elem().Fields() {
-		value := values[jsonKey(field)]
+	fields := reflect.ValueOf(into).Elem()
+	for i, key := range jsonKeys(fields.Type()) {
+		v, value := fields.Field(i), values[key]
 		if value == nil {
 			continue
 		}
@@ -35,16 +37,27 @@ func Fill(into any, values map[string]any) {
 
 // Show copies the fields that columns fill from a struct of package mesh to a struct of the API. Both are pointers.
 func Show(into, from any, columns []Column) {
-	values := map[string]any{}
-	for _, c := range columns {
-		if c.Field.Show != nil {
+	values := make(map[string]any, len(columns))
+	for i := range columns {
+		if c := &columns[i]; c.Field.Show != nil {
 			values[c.Key()] = c.Field.Show(from)
 		}
 	}
 	Fill(into, values)
 }
 
-func jsonKey(field reflect.StructField) string {
-	key, _, _ := strings.Cut(field.Tag.Get("json"), ",")
-	return key
+var keysByType sync.Map
+
+// jsonKeys returns the JSON key of each field of a struct.
+func jsonKeys(t reflect.Type) []string {
+	if keys, ok := keysByType.Load(t); ok {
+		return keys.([]string)
+	}
+	var keys []string
+	for field := range t.Fields() {
+		key, _, _ := strings.Cut(field.Tag.Get("json"), ",")
+		keys = append(keys, key)
+	}
+	keysByType.Store(t, keys)
+	return keys
 }

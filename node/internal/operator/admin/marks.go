@@ -8,7 +8,9 @@ import (
 )
 
 // marks returns the keeper of the marks for commands.
-func (a *Admin) marks() defaultapps.Keeper { return defaultapps.Keeper{Unsynced: a.cfg.Unsynced} }
+func (a *Admin) marks() defaultapps.Keeper {
+	return defaultapps.Keeper{Unsynced: a.cfg.Unsynced, Current: a.router.Snapshot()}
+}
 
 // write is Database.Write for a change of the backend or service with this name. keep is the method of marks for that.
 func (a *Admin) write(ctx context.Context, keep func(*sqlite.Tx, string, func() error) error, name string, fn func(tx *sqlite.Tx) error) error {

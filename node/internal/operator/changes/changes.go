@@ -1,7 +1,7 @@
 // Package changes lists the changes of rows with their authors, and reverts changes.
 //
 //	all, err := changes.List(ctx, store, api.ChangeQuery{Table: "backends"}, now)
-//	undone, err := changes.Undo(ctx, store, catchUp, effectsOf, api.Undo{Changes: []string{all[0].Change}, Write: true})
+//	undone, err := changes.Undo(ctx, store, snap, catchUp, effectsOf, api.Undo{Changes: []string{all[0].Change}, Write: true})
 //
 // Package crdt/sqlite stores the changes. Package history decides which writes revert a change.
 package changes
@@ -17,6 +17,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/history"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/reports/effects"
 	"github.com/edgeproxy/edgeproxy/node/internal/rows/defaultapps"
 )
@@ -62,9 +63,9 @@ type Effects func(rows []history.Row, written bool) (effects.Report, error)
 // Undo reverts changes, or only returns what that would change if u.Write is false. When it returns, the
 // routing snapshot has the result: catchUp waits until the snapshot has all changes that were written
 // before.
-func Undo(ctx context.Context, store *sqlite.Store, catchUp func(context.Context) error, effectsOf Effects, u api.Undo) (api.Undone, error) {
+func Undo(ctx context.Context, store *sqlite.Store, current *mesh.Snapshot, catchUp func(context.Context) error, effectsOf Effects, u api.Undo) (api.Undone, error) {
 	author, _ := history.AuthorOf(ctx)
-	done, err := store.Undo(ctx, u.Changes, author, u.Write, defaultapps.KeepForUndo)
+	done, err := store.Undo(ctx, u.Changes, author, u.Write, defaultapps.Keeper{Current: current}.KeepForUndo)
 	if err == nil && done.ID != "" {
 		err = catchUp(context.WithoutCancel(ctx))
 	}

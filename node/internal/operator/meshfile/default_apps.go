@@ -7,12 +7,13 @@ import (
 	"slices"
 	"time"
 
+	"go.yaml.in/yaml/v3"
+
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/text/yamldoc"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/rows/defaultapps"
 	"github.com/edgeproxy/edgeproxy/node/internal/rows/snapshot"
-	"go.yaml.in/yaml/v3"
 )
 
 // defaultAppsKey is the section that lists the apps of the default listener. Its entries are names, and have no keys.
@@ -46,14 +47,14 @@ func (f *File) addDefaultApps(list *yaml.Node) {
 }
 
 // compareDefaultApps adds the apps that the default listener gains or loses by that section. It must see all other changes.
-func (p *Plan) compareDefaultApps(f *File, prune bool) error {
+func (p *Plan) compareDefaultApps(f *File, cfg Config) error {
 	draft, err := snapshot.NewDraft(p.rows)
 	if err != nil {
 		return err
 	}
-	before, readErr := defaultapps.Read(draft)
+	before, readErr := cfg.Marks.Read(draft)
 	writeErr := p.writeEntries(draft, "", time.Now())
-	after, err := defaultapps.Read(draft)
+	after, err := cfg.Marks.Read(draft)
 	if err := cmp.Or(readErr, writeErr, err); err != nil {
 		return err
 	}
@@ -68,7 +69,7 @@ func (p *Plan) compareDefaultApps(f *File, prune bool) error {
 	for _, app := range before.Served() {
 		switch _, isListed := f.defaultApps[app]; {
 		case isListed || after.Obstacle(app) != "":
-		case prune:
+		case cfg.Prune:
 			p.closed = append(p.closed, app)
 		default:
 			p.Unlisted++

@@ -5,11 +5,12 @@ import (
 	"slices"
 	"strings"
 
+	"go.yaml.in/yaml/v3"
+
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/internal/text/yamldoc"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/operator/services"
-	"go.yaml.in/yaml/v3"
 )
 
 // routesKey is the key of a service whose value is a mapping in the file, and lines of text in the database.
@@ -87,13 +88,24 @@ func routesOf(value any) routes.List {
 	return list
 }
 
+// routesIn returns the valid routes in a value of the setting. It returns nil for all settings but routesKey.
+func (c *setting) routesIn(value any) routes.List {
+	if c.Key() != routesKey {
+		return nil
+	}
+	return routesOf(value)
+}
+
 // routesNode returns routes as a mapping.
 func routesNode(list routes.List) *yaml.Node {
 	all, byPlace := &yaml.Node{Kind: yaml.MappingNode}, list.Map()
 	for _, r := range list {
-		settings := &yaml.Node{Kind: yaml.MappingNode}
+		settings, values := &yaml.Node{Kind: yaml.MappingNode}, byPlace[r.Place.String()]
 		for _, s := range routes.Settings {
-			value, isSet := byPlace[r.Place.String()][s.Name]
+			value, isSet := values[s.Name]
+			if !isSet {
+				continue
+			}
 			n := scalar(value)
 			if texts, isList := value.([]string); isList {
 				n = &yaml.Node{Kind: yaml.SequenceNode}
@@ -101,9 +113,7 @@ func routesNode(list routes.List) *yaml.Node {
 					n.Content = append(n.Content, scalar(s.ForExport(text)))
 				}
 			}
-			if isSet {
-				settings.Content = append(settings.Content, scalar(s.Name), n)
-			}
+			settings.Content = append(settings.Content, scalar(s.Name), n)
 		}
 		all.Content = append(all.Content, scalar(r.Place.String()), settings)
 	}

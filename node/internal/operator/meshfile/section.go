@@ -28,6 +28,7 @@ import (
 type section struct {
 	table       sqlite.Table
 	settings    []setting
+	exportOrder []setting           // website, and then the settings
 	byName      map[string]*setting // by key, and by the names of the column and the flag
 	unsetValues values              // see unset
 
@@ -73,6 +74,7 @@ func newSection(table sqlite.Table, identify func(values) (string, error), witho
 			s.unsetValues[c.Key()] = value
 		}
 	}
+	s.exportOrder = slices.Concat([]setting{website}, s.settings)
 	return s
 }
 
@@ -87,6 +89,17 @@ func (s *section) allKeys(v values) values {
 	all := values{}
 	for _, c := range s.settings {
 		all[c.Key()] = v[c.Key()]
+	}
+	return all
+}
+
+// differing returns the values that are not the default. A setting that v lacks counts as nil.
+func (s *section) differing(v, defaults values) values {
+	all := values{}
+	for i := range s.settings {
+		if key := s.settings[i].Key(); v[key] != defaults[key] {
+			all[key] = v[key]
+		}
 	}
 	return all
 }
@@ -116,8 +129,8 @@ func (c *setting) normal(value any) any {
 	if blob, ok := value.([]byte); ok {
 		value = string(blob)
 	}
-	if c.Key() == routesKey && routesOf(value) != nil {
-		return routesOf(value).String()
+	if list := c.routesIn(value); list != nil {
+		return list.String()
 	}
 	if text, ok := value.(string); ok && c.Name == "http" { // true, on and 1.1 are the same
 		if version, err := mesh.ParseHTTPVersion(text); err == nil {

@@ -57,7 +57,7 @@ func (p *Plan) Snapshot(current *mesh.Snapshot) (*mesh.Snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	return draft.Snapshot(current.Self), nil
+	return draft.Snapshot(current), nil
 }
 
 // put writes the changed keys. columns are further ones for the table of the section.

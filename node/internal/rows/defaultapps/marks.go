@@ -36,18 +36,21 @@ type Keeper struct {
 	IsAgent  bool         // an agent may only be restarting, so the app that it removes stays the mesh's first
 	HasList  bool         // the change lists the apps of the default listener, so the first app is no exception
 	Unsynced func() error // returns an error while this POP waits for the rows of the others; may be nil
+
+	Current *mesh.Snapshot // the POP's snapshot, whose parsed routes save time; may be nil
 }
 
 // Keep runs a change of tx, and then writes the marks.
 func (k Keeper) Keep(tx Tx, change func() error) error {
-	before, err := Read(tx)
+	before, err := k.Read(tx)
 	if err != nil {
 		return err
 	}
 	if err := change(); err != nil {
 		return err
 	}
-	after, err := Read(tx)
+	k.Current = before.services
+	after, err := k.Read(tx)
 	if err != nil {
 		return err
 	}
@@ -55,7 +58,7 @@ func (k Keeper) Keep(tx Tx, change func() error) error {
 }
 
 // KeepForUndo is Keep in the form that sqlite.Store.Undo takes.
-func KeepForUndo(tx *sqlite.Tx, undo func() error) error { return Keeper{}.Keep(tx, undo) }
+func (k Keeper) KeepForUndo(tx *sqlite.Tx, undo func() error) error { return k.Keep(tx, undo) }
 
 // writeMarks writes the marks of the apps that exist before or after a change.
 func (k Keeper) writeMarks(tx Tx, before, after State) error {

@@ -25,7 +25,7 @@ func (k Keeper) KeepForBackend(tx *sqlite.Tx, id string, change func() error) er
 	if isDone, err := k.markBackend(tx, id, old, now); isDone || err != nil {
 		return err
 	}
-	others, err := readWithout(tx, id)
+	others, err := k.readWithout(tx, id)
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,7 @@
 package defaultapps
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -23,9 +24,12 @@ type State struct {
 }
 
 // Read returns the state of a source.
-func Read(from Source) (State, error) { return readWithout(from, "") }
+func Read(from Source) (State, error) { return Keeper{}.Read(from) }
 
-func readWithout(from Source, backend string) (s State, err error) {
+// Read returns the state of a source. It does not parse the routes that k.Current has.
+func (k Keeper) Read(from Source) (State, error) { return k.readWithout(from, "") }
+
+func (k Keeper) readWithout(from Source, backend string) (s State, err error) {
 	var rows mesh.Rows
 	var marks [][]any
 	for into, table := range map[*[][]any]sqlite.Table{&rows.Services: sqlite.Services, &rows.ServiceCerts: sqlite.ServiceCerts,
@@ -34,7 +38,8 @@ func readWithout(from Source, backend string) (s State, err error) {
 			return s, err
 		}
 	}
-	s = State{services: mesh.NewSnapshot(mesh.POP{}, rows, nil), apps: map[string]bool{}, marks: map[string][]any{}}
+	current := cmp.Or(k.Current, new(mesh.Snapshot))
+	s = State{services: current.WithRows(rows, nil), apps: map[string]bool{}, marks: map[string][]any{}}
 	for _, row := range marks {
 		if id, isText := row[0].(string); isText {
 			s.marks[id] = row
