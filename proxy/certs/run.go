@@ -67,6 +67,9 @@ func (p *poller) beginWatch() {
 	readErr := p.store.reload(p.watch)
 	err := cmp.Or(p.watch.Err(), readErr)
 	if err == nil {
+		if p.failures > 1 {
+			p.store.log.Info().Msg("certificate directory is watched again")
+		}
 		p.failures = 0
 		return
 	}

@@ -23,9 +23,17 @@ var localFileSystems = []int64{unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix
 const zfsMagic = 0x2fc12fc1
 
 // IsLocal reports whether a file is on a file system of this machine alone, so that the kernel sees all writes.
-func IsLocal(path string) bool {
+func IsLocal(path string) bool { return checkLocal(path) == nil }
+
+func checkLocal(path string) error {
 	var fs unix.Statfs_t
-	return unix.Statfs(path, &fs) == nil && slices.Contains(localFileSystems, int64(fs.Type))
+	if err := unix.Statfs(path, &fs); err != nil {
+		return &os.PathError{Op: "statfs", Path: path, Err: err}
+	}
+	if !slices.Contains(localFileSystems, int64(fs.Type)) {
+		return fmt.Errorf("%s is not on a known local file system", path)
+	}
+	return nil
 }
 
 // Watch watches files and directories. It is not safe for concurrent use.
@@ -81,9 +89,9 @@ func (w *Watch) watch(path string, events uint32) {
 	}
 	if _, err := unix.InotifyAddWatch(w.inotify, path, events|unix.IN_MASK_ADD); err != nil {
 		w.err = &os.PathError{Op: "inotify_add_watch", Path: path, Err: err}
-	} else if !IsLocal(path) {
-		w.err = fmt.Errorf("%s is not on a known local file system", path)
+		return
 	}
+	w.err = checkLocal(path)
 }
 
 // Err returns why the watch may miss a change, or nil.
