@@ -183,7 +183,7 @@ func (w way) firstBypassed(guards []guardedPlace) (_ routes.Place, other *way, f
 // maxListedBypasses limits the warnings about one app. One restricted path can make each of a thousand sites a bypass.
 const maxListedBypasses = 10
 
-// listedBypasses returns the first Bypasses of each app, and one warning for the rest.
+// listedBypasses returns the first Bypasses of each app, and one warning that counts them all. Its subject sorts first.
 func listedBypasses(v *view) (all []api.Warning) {
 	counts := map[string]int{}
 	isSameWay := func(a, b api.Warning) bool { return a.Subject == b.Subject } // it lacks a restriction and a rate limit
@@ -195,8 +195,8 @@ func listedBypasses(v *view) (all []api.Warning) {
 	}
 	for app, count := range counts {
 		if count > maxListedBypasses {
-			all = append(all, api.Warning{App: app, Subject: "the ways to " + app, Text: fmt.Sprintf(
-				"%d ways in all lead to the app %s without a restriction or a rate limit that another way has; only the first %d are listed", count, app, maxListedBypasses)})
+			all = append(all, api.Warning{App: app, Subject: "all ways to " + app, Text: fmt.Sprintf(
+				"%d ways lead to the app %s without a restriction or a rate limit that another way has; only %d of them get their own warning", count, app, maxListedBypasses)})
 		}
 	}
 	return all

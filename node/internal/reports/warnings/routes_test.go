@@ -63,7 +63,7 @@ func TestManyBypassesOfOneAppAreCounted(t *testing.T) {
 	}
 	snap := mesh.NewSnapshot(mesh.POP{}, p.rows, nil)
 	all, listed := Bypasses(snap), listedBypasses(&view{snap: snap})
-	if len(all) != 60 || len(listed) != 11 || !strings.HasPrefix(listed[10].Text, "30 ways in all lead to the app web") {
+	if len(all) != 60 || len(listed) != 11 || !strings.HasPrefix(listed[10].Text, "30 ways lead to the app web") {
 		t.Errorf("%d bypasses, listed as %v", len(all), listed)
 	}
 }
