@@ -10,9 +10,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/edgeproxy/edgeproxy/bench/internal/hosts"
+	"golang.org/x/sync/errgroup"
 )
 
 const (

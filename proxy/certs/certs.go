@@ -28,9 +28,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/rs/zerolog"
-
 	"github.com/edgeproxy/edgeproxy/internal/system/filewatch"
+	"github.com/rs/zerolog"
 )
 
 const (

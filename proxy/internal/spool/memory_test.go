@@ -5,9 +5,8 @@ import (
 	"crypto/rand"
 	"testing"
 
-	"pgregory.net/rapid"
-
 	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
+	"pgregory.net/rapid"
 )
 
 func randomBytes(n int) []byte {

@@ -7,13 +7,12 @@ import (
 	"slices"
 	"time"
 
-	"go.yaml.in/yaml/v3"
-
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/text/yamldoc"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/rows/defaultapps"
 	"github.com/edgeproxy/edgeproxy/node/internal/rows/snapshot"
+	"go.yaml.in/yaml/v3"
 )
 
 // defaultAppsKey is the section that lists the apps of the default listener. Its entries are names, and have no keys.

@@ -5,12 +5,11 @@ import (
 	"slices"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
-
 	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/internal/text/yamldoc"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/operator/services"
+	"go.yaml.in/yaml/v3"
 )
 
 // routesKey is the key of a service whose value is a mapping in the file, and lines of text in the database.
