@@ -79,7 +79,7 @@ func (c client) fetch(ctx context.Context, r request, want int) error {
 	return err
 }
 
-// operation is what a client does again and again.
+// operation sends one request and reads its response. It returns an error if the status or the length is wrong.
 type operation func(context.Context, client) error
 
 func download(host string, size int) operation {

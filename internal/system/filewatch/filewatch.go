@@ -8,5 +8,7 @@
 //	}
 //
 // A watch is never quiet if the kernel may miss a change: on a network file system, at the limit of inotify's watches,
-// and on other systems than Linux. Err says why. It does miss writes through shared memory (mmap).
+// and on other systems than Linux. Watch.Err then returns the cause.
+//
+// A watch stays quiet if a program changes a file through a memory mapping (mmap), because inotify does not report that.
 package filewatch

@@ -62,8 +62,9 @@ type Effects func(rows []history.Row, written bool) (effects.Report, error)
 
 // Undo reverts changes, or only returns what that would change if u.Write is false. When it returns, the
 // routing snapshot has the result: catchUp waits until the snapshot has all changes that were written
-// before.
-func Undo(ctx context.Context, store *sqlite.Store, current *mesh.Snapshot, catchUp func(context.Context) error, effectsOf Effects, u api.Undo) (api.Undone, error) {
+// before. current is the POP's snapshot, whose parsed routes save time.
+func Undo(ctx context.Context, store *sqlite.Store, current *mesh.Snapshot, catchUp func(context.Context) error,
+	effectsOf Effects, u api.Undo) (api.Undone, error) {
 	author, _ := history.AuthorOf(ctx)
 	done, err := store.Undo(ctx, u.Changes, author, u.Write, defaultapps.Keeper{Current: current}.KeepForUndo)
 	if err == nil && done.ID != "" {

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// A POP writes Prometheus' text format itself. The library takes ten times as long for a sample, because it checks and
-// sorts them all, and a large mesh has a million.
+// A POP writes Prometheus' text format itself. The library checks and sorts all samples, which would take most of a
+// scrape's time.
 
 // metric describes a family of samples.
 type metric struct {

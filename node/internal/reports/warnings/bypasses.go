@@ -147,7 +147,7 @@ type guardedPlace struct {
 	ways  []*way // that protect it
 }
 
-// distinctGuards returns each place that the ways protect once. Many sites of one app mostly protect the same few.
+// distinctGuards returns the places that the ways protect, without duplicates. Many sites of one app mostly protect the same few.
 func distinctGuards(list []way) (all []guardedPlace) {
 	positions := map[routes.Place]int{}
 	for i := range list {
