@@ -12,7 +12,7 @@ import (
 
 // ExportShort is like Export, but names the keys as the flags and leaves out what Plan derives.
 func ExportShort(db Rows, regions Regions) ([]byte, error) {
-	all, err := exported(db)
+	all, _, err := exported(db)
 	if err != nil {
 		return nil, err
 	}
