@@ -12,8 +12,6 @@ import (
 )
 
 const (
-	// Interface is the network interface that has the addresses for a BGP speaker to announce.
-	Interface = "edgeproxy0"
 	lifetime  = 4 // seconds after which the kernel removes an address that is not renewed
 )
 

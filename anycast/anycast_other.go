@@ -7,9 +7,6 @@ import (
 	"net/netip"
 )
 
-// Interface is the network interface that has the addresses for a BGP speaker to announce.
-const Interface = "edgeproxy0"
-
 // Announcer announces anycast addresses of this machine.
 type Announcer struct{}
 

@@ -10,7 +10,7 @@ import (
 	"net/http"
 )
 
-//go:embed files
+//go:embed webpage
 var embedded embed.FS
 
 // policy has the browser load and send nothing from or to elsewhere, and run no script that stands in a
@@ -19,7 +19,7 @@ const policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect
 
 // Handler returns the files: index.html at /, and the others below /page/.
 func Handler() http.Handler {
-	files, err := fs.Sub(embedded, "files")
+	files, err := fs.Sub(embedded, "webpage")
 	if err != nil {
 		panic(err) // the directory is part of the program
 	}

@@ -17,7 +17,6 @@ package ratelimit
 import (
 	"maps"
 	"net/netip"
-	"strings"
 	"sync"
 	"time"
 
@@ -34,28 +33,6 @@ const (
 
 // evictionSample is the number of buckets of which the fullest makes room for a new one.
 const evictionSample = 8
-
-// Limit is the rate limit of a route. A limit that differs in any field has other buckets. It inherits the bans of its route.
-type Limit struct {
-	Route    string        `json:"route"`
-	Requests int           `json:"requests"`
-	Period   time.Duration `json:"period"`
-	Methods  string        `json:"methods,omitempty"` // that count, in upper case and separated by commas; "": all
-	Ban      time.Duration `json:"ban,omitempty"`     // 0: none
-}
-
-// counts reports whether requests with a method count. It ignores case, as some apps do. GET includes HEAD.
-func (l *Limit) counts(method string) bool {
-	for counted := range strings.SplitSeq(l.Methods, ",") {
-		if counted == "" || strings.EqualFold(counted, method) || counted == "GET" && strings.EqualFold(method, "HEAD") {
-			return true
-		}
-	}
-	return false
-}
-
-// interval returns the time in which a bucket gets one request back.
-func (l *Limit) interval() time.Duration { return l.Period / time.Duration(l.Requests) }
 
 // SiteLimit is a limit with the app of its site.
 type SiteLimit struct {
