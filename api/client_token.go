@@ -10,7 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/edgeproxy/edgeproxy/internal/runtoken"
+	"github.com/edgeproxy/edgeproxy/api/runtoken"
 )
 
 // tokenFileHeader is in the response to GET /health of a POP without api_token. It has the path of the

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/internal/runtoken"
+	"github.com/edgeproxy/edgeproxy/api/runtoken"
 	"github.com/rs/zerolog"
 )
 

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
+	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 func TestExplainKeySendsOnlyTheHash(t *testing.T) {
@@ -16,7 +16,7 @@ func TestExplainKeySendsOnlyTheHash(t *testing.T) {
 		_, _ = w.Write([]byte("{}")) // if it fails, so does the call
 	}))
 	defer pop.Close()
-	_, err := ExplainRequest(t.Context(), dialTest(t, pop.URL, "s3cret"), netip.IPv4Unspecified(), "chat", "", RequestDetails{KeyHash: affinitykey.Hash("abc")})
+	_, err := ExplainRequest(t.Context(), dialTest(t, pop.URL, "s3cret"), netip.IPv4Unspecified(), "chat", "", RequestDetails{KeyHash: mesh.Hash("abc")})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/internal/text/spelling"
+	"github.com/edgeproxy/edgeproxy/internal/human"
 )
 
 // listFields are the fields of patches that have text with commas. A request can also give them as arrays.
@@ -50,5 +50,5 @@ func jsonKeys[T any]() (keys []string) {
 func suggestField[T any](name string) string {
 	words := "_" + strings.ReplaceAll(strings.ToLower(name), "-", "_") + "_"
 	longer := slices.DeleteFunc(jsonKeys[T](), func(key string) bool { return !strings.Contains("_"+key+"_", words) })
-	return spelling.Question(cmp.Or(strings.Join(longer, " or "), spelling.Nearest(name, slices.Values(jsonKeys[T]()))))
+	return human.DidYouMean(cmp.Or(strings.Join(longer, " or "), human.Nearest(name, slices.Values(jsonKeys[T]()))))
 }

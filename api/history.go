@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/history"
-	"github.com/edgeproxy/edgeproxy/internal/text/duration"
+	"github.com/edgeproxy/edgeproxy/crdt/history"
+	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -134,7 +134,7 @@ func (s *Server) changes(w http.ResponseWriter, r *http.Request) {
 	query, err := parseParameters(r, "change", "since", "table", "id", "limit")
 	q := ChangeQuery{Change: query.Get("change"), Table: query.Get("table"), ID: query.Get("id")}
 	if text := query.Get("since"); err == nil && text != "" {
-		if q.Since, err = duration.Parse(text); err != nil || q.Since < 0 {
+		if q.Since, err = human.ParseDuration(text); err != nil || q.Since < 0 {
 			err = &mesh.FieldError{Field: "since", Message: strconv.Quote(text) + " is not a duration, such as 90s, 15m or 24h"}
 		}
 	}

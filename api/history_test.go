@@ -7,7 +7,7 @@ import (
 	"testing"
 	"unicode/utf8"
 
-	"github.com/edgeproxy/edgeproxy/history"
+	"github.com/edgeproxy/edgeproxy/crdt/history"
 )
 
 // The user of the command line is the author of a change. A long name is cut between two characters.

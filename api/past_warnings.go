@@ -7,12 +7,12 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/requests"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/requestlog"
 )
 
 // PastWarnings is the response to GET /api/v1/warnings: the outages and risks of a period, each with its times.
-type PastWarnings = requests.PastWarnings
+type PastWarnings = requestlog.PastWarnings
 
 // WarningSource gathers the past warnings of all POPs. Implementations are safe for concurrent use.
 type WarningSource interface {
@@ -33,10 +33,10 @@ func parseWarningsSince(r *http.Request) (since time.Time, _ error) {
 	if err != nil {
 		return since, err
 	}
-	if err := requests.ParseTime(&since, cmp.Or(query.Get("since"), "24h"), time.Now()); err != nil {
+	if err := requestlog.ParseTime(&since, cmp.Or(query.Get("since"), "24h"), time.Now()); err != nil {
 		return since, &mesh.FieldError{Field: "since", Message: "give " + err.Error()}
 	}
-	if time.Until(since) > requests.Around {
+	if time.Until(since) > requestlog.Around {
 		return since, &mesh.FieldError{Field: "since", Message: "is in the future"}
 	}
 	return since, nil

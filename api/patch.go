@@ -4,9 +4,8 @@ import (
 	"errors"
 	"maps"
 
-	backendendpoint "github.com/edgeproxy/edgeproxy/internal/endpoint"
-	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/schema"
 )
 
 // Columns returns the columns of the tables backends and backend_options that the patch sets. The
@@ -15,7 +14,7 @@ func (p Patch) Columns() (backend, options map[string]any, err error) {
 	values := schema.Given(p)
 	backend, options = mesh.Tables.Get("backends").Changes(values), mesh.Tables.Get("backend_options").Changes(values)
 	if p.Addr != nil {
-		host, port, err := backendendpoint.Split(*p.Addr)
+		host, port, err := mesh.SplitEndpoint(*p.Addr)
 		if err != nil {
 			return nil, nil, &mesh.FieldError{Field: "addr", Message: err.Error()}
 		}

@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/rs/zerolog"
 )
 
@@ -40,7 +40,7 @@ func (p pipeListener) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0,
 
 // A query counts as running until the client has read the response, or until queryWriteTimeout.
 func TestUnreadQueries(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testkit.InVirtualTime(t, func(t *testing.T) {
 		rows := `[["` + strings.Repeat("<", 1<<20) + `"]]`
 		s := New(Config{Token: "secret", Queries: fixedQueries(rows), Metrics: http.NotFoundHandler()}, &fakePOP{}, zerolog.Nop())
 		ln := make(pipeListener)

@@ -8,16 +8,16 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/requests"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/requestlog"
 )
 
 // Requests is the response to GET /api/v1/requests: the HTTP requests that the POPs remember, or their sums.
-type Requests = requests.Result
+type Requests = requestlog.Result
 
 // RequestSource searches the requests of all POPs. Implementations are safe for concurrent use.
 type RequestSource interface {
-	Requests(ctx context.Context, q *requests.Query) (Requests, error)
+	Requests(ctx context.Context, q *requestlog.Query) (Requests, error)
 }
 
 func (s *Server) requests(w http.ResponseWriter, r *http.Request) {
@@ -34,12 +34,12 @@ func (s *Server) requests(w http.ResponseWriter, r *http.Request) {
 }
 
 // parseRequestQuery returns the query in the URL, if the token permits it.
-func parseRequestQuery(r *http.Request) (*requests.Query, error) {
+func parseRequestQuery(r *http.Request) (*requestlog.Query, error) {
 	values, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
 		return nil, &mesh.FieldError{Message: "invalid URL parameters: " + err.Error()}
 	}
-	q, err := requests.ParseQuery(values, time.Now())
+	q, err := requestlog.ParseQuery(values, time.Now())
 	if t, _ := r.Context().Value(tokenKey{}).(Token); err == nil && t.Role == RoleRead && q.IsPersonal() {
 		if t == anonymous {
 			return nil, ErrToken

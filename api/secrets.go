@@ -3,8 +3,8 @@ package api
 import (
 	"net/http"
 
-	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/httproute"
 )
 
 // seesSecrets reports whether the request may change rows, and so may read all of them.
@@ -17,7 +17,7 @@ func seesSecrets(r *http.Request) bool {
 func hideSecrets(r *http.Request, services []Service) {
 	if !seesSecrets(r) {
 		for i := range services {
-			services[i].Routes = routes.ForPeople(services[i].Routes).Map()
+			services[i].Routes = httproute.ForPeople(services[i].Routes).Map()
 			services[i].HealthCheck = visibleCheck(r, services[i].HealthCheck)
 		}
 	}

@@ -4,8 +4,8 @@ import (
 	"reflect"
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/internal/schema"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/schema"
 )
 
 // Every column and option of services and backends has a field of its type in the patch. Those that the answers

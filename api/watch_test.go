@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/rs/zerolog"
 )
@@ -91,7 +91,7 @@ func (w *deadlineRecorder) SetReadDeadline(t time.Time) error {
 // Without changes a stream contains heartbeats. Each write has a deadline of its own. When the
 // server stops, the stream ends with an event.
 func TestWatchHeartbeat(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testkit.InVirtualTime(t, func(t *testing.T) {
 		feed := &fakeStream{events: []Event{{ID: "sa/1/7", Type: "change", Kind: "backend", Key: "a", State: json.RawMessage(`{"id":"a"}`)}}}
 		s := New(Config{Watches: feed, Metrics: http.NotFoundHandler()}, &fakePOP{}, zerolog.Nop())
 		w := &deadlineRecorder{ResponseRecorder: httptest.NewRecorder()}

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/bench/internal/child"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"go.uber.org/goleak"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // TestOutliers: a fault of 2 s gives the figures of the chosen rows. By default, the peers lose half of their visitors, and no proxy repeats a visit.

@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"unicode/utf8"
 
-	"github.com/edgeproxy/edgeproxy/internal/text/yamldoc"
+	"github.com/edgeproxy/edgeproxy/internal/yamldoc"
 	"go.yaml.in/yaml/v3"
 )
 

@@ -3,7 +3,7 @@ package config
 import (
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/internal/text/spelling"
+	"github.com/edgeproxy/edgeproxy/internal/human"
 )
 
 // candidate is a name that exists: how to show it, and the names that people may use for it.
@@ -43,12 +43,12 @@ func nearest(name string, in []candidate) string {
 	if len(name) > 64 {
 		return "" // too long for a typing error, and slow to compare
 	}
-	limit := spelling.Limit(name)
+	limit := human.EditLimit(name)
 	best, bestDistance := "", limit+1
 	for _, c := range in {
 		for _, n := range c.names {
 			n = normalizeName(n)
-			d := spelling.Distance(name, n)
+			d := human.EditDistance(name, n)
 			if strings.HasPrefix(n, name+"_") {
 				d = min(d, 1) // the rest was forgotten: db_reload for db_reload_secs
 			}

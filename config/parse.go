@@ -14,7 +14,7 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/edgeproxy/edgeproxy/internal/text/duration"
+	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -84,7 +84,7 @@ func parseFloat(r raw) (float64, error) {
 
 // parseWholeSeconds parses a whole number of seconds, or days.
 func parseWholeSeconds(r raw) (int, error) {
-	if d, ok := duration.ParseDays(r.text); ok && d%time.Second == 0 {
+	if d, ok := human.ParseDays(r.text); ok && d%time.Second == 0 {
 		return int(d / time.Second), nil
 	}
 	return parseInt(r)
@@ -94,7 +94,7 @@ func parseWholeSeconds(r raw) (int, error) {
 // unless they are days.
 func parseDurationIn(unit time.Duration) func(raw) (time.Duration, error) {
 	return func(r raw) (time.Duration, error) {
-		if d, ok := duration.ParseDays(r.text); ok {
+		if d, ok := human.ParseDays(r.text); ok {
 			return d, nil
 		}
 		f, err := strconv.ParseFloat(r.text, 64)

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"unicode"
 
-	"github.com/edgeproxy/edgeproxy/internal/text/yamldoc"
+	"github.com/edgeproxy/edgeproxy/internal/yamldoc"
 )
 
 // Problem is one mistake in the configuration, described for the person who made it.

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"unicode/utf8"
 
-	"github.com/edgeproxy/edgeproxy/internal/varint"
+	"github.com/edgeproxy/edgeproxy/internal/wire"
 )
 
 // Kind is a storage class of SQLite.
@@ -141,8 +141,8 @@ func appendString(b []byte, s string) []byte {
 }
 
 // reader decodes values and records.
-type reader struct{ varint.Reader }
+type reader struct{ wire.Reader }
 
-func newReader(b []byte) *reader { return &reader{varint.Reader{Rest: b}} }
+func newReader(b []byte) *reader { return &reader{wire.Reader{Rest: b}} }
 
 func (r *reader) string() string { return string(r.Bytes(r.Uvarint())) }

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
-	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 )
 
 // announcement holds this POP's heads as a peer knows them, so that only changes are announced.
@@ -29,7 +29,7 @@ func (m *Replicator) announceOwnLocked(heldBack bool) {
 		if s := p.stream; s != nil {
 			s.announced.urgent = true
 			if heldBack {
-				wakeup.Send(s.wakeup)
+				loops.Wake(s.wakeup)
 			}
 		}
 	}
@@ -55,7 +55,7 @@ func (m *Replicator) announceChangesLocked(before crdt.VersionVector, lost bool)
 		becomesUrgent := !a.urgent && (forAll || writers[node])
 		a.urgent = a.urgent || becomesUrgent
 		if becomesUrgent || !a.scheduled || !m.isSynced() { // runWriter also notices the end of the first sync
-			wakeup.Send(p.stream.wakeup)
+			loops.Wake(p.stream.wakeup)
 		}
 	}
 }

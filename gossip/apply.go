@@ -7,9 +7,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
-	"github.com/edgeproxy/edgeproxy/internal/loops/throttle"
-	"github.com/edgeproxy/edgeproxy/internal/progress"
-	"github.com/edgeproxy/edgeproxy/internal/retirement"
+	"github.com/edgeproxy/edgeproxy/crdt/retirement"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 )
 
 const (
@@ -20,7 +19,7 @@ const (
 
 // runApplier stores what peers send until ctx ends. No other goroutine does this.
 func (m *Replicator) runApplier(ctx context.Context) {
-	ctx = progress.With(ctx, &m.Applying)
+	ctx = loops.WithProgress(ctx, &m.Applying)
 	var pace pacer
 	for m.applier.await(ctx) {
 		m.applier.span.Begin(time.Now())
@@ -219,10 +218,10 @@ func (m *Replicator) mayLog(p *peer, about string) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if p.warnings == nil {
-		p.warnings = map[string]*throttle.Throttle{}
+		p.warnings = map[string]*loops.Throttle{}
 	}
 	if p.warnings[about] == nil {
-		p.warnings[about] = new(throttle.Throttle)
+		p.warnings[about] = new(loops.Throttle)
 	}
 	return p.warnings[about].Allow(time.Now(), warnInterval)
 }

@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/retirement"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/crdt/retirement"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 var churnSeeds = flag.Uint64("churn-seeds", 3, "number of seeds of TestChurn")

@@ -17,7 +17,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/rs/zerolog"
 	"go.uber.org/goleak"
 )
@@ -113,7 +113,7 @@ func bubble(t *testing.T, cfg memnet.Config, names string, change func(*Config),
 		creds[name] = credentials(t, name, key)
 	}
 	t.Logf("seed %d", *seed)
-	virtualtime.Test(t, func(t *testing.T) {
+	testkit.InVirtualTime(t, func(t *testing.T) {
 		cfg.Seed = *seed
 		l := &lab{t: t, net: memnet.New(cfg), pops: map[string]*pop{}, log: log, names: strings.Fields(names)}
 		defer l.net.Close()

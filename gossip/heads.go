@@ -6,7 +6,7 @@ import (
 	"maps"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
-	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 )
 
 // localHeads holds the heads of this POP's store, so that they are known without reading them.
@@ -109,7 +109,7 @@ func (m *Replicator) markHeadsStale() {
 	m.mu.Lock()
 	m.local.stale = true
 	m.mu.Unlock()
-	wakeup.Send(m.wakeup)
+	loops.Wake(m.wakeup)
 }
 
 func (m *Replicator) areHeadsStale() bool {

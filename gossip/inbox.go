@@ -7,8 +7,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
-	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
-	"github.com/edgeproxy/edgeproxy/internal/progress"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 )
 
 // inboxItem is a frame that waits to be stored.
@@ -66,7 +65,7 @@ func (s *stream) enqueue(ctx context.Context, items ...inboxItem) error {
 		s.m.applier.add(s)
 	}
 	if urgent {
-		wakeup.Send(s.m.applier.urgent)
+		loops.Wake(s.m.applier.urgent)
 	}
 	return nil
 }
@@ -78,7 +77,7 @@ func (s *stream) drainInbox() (items []inboxItem, urgent bool) {
 	items, urgent = s.inbox.items, s.inbox.urgent
 	s.inbox.items, s.inbox.bytes, s.inbox.records = nil, 0, 0
 	s.inbox.urgent, s.inbox.scheduled = false, false
-	wakeup.Send(s.inbox.space)
+	loops.Wake(s.inbox.space)
 	return items, urgent
 }
 
@@ -87,7 +86,7 @@ func (s *stream) drainInbox() (items []inboxItem, urgent bool) {
 type applier struct {
 	wakeup chan struct{}          // size 1: wakes await
 	urgent chan struct{}          // size 1: ends gather
-	span   progress.Span          // time that the current batch takes
+	span   loops.Span             // time that the current batch takes
 	err    atomic.Pointer[string] // of the last delta that the store did not take; nil if it took it
 
 	burstEnd atomic.Pointer[time.Time] // of the last burst of changes, unless it goes on; nil before the first
@@ -102,7 +101,7 @@ func (a *applier) add(s *stream) {
 	a.mu.Lock()
 	a.queue = append(a.queue, s)
 	a.mu.Unlock()
-	wakeup.Send(a.wakeup)
+	loops.Wake(a.wakeup)
 }
 
 // waitUntilApplied waits until everything received so far is stored. It returns false if ctx ends
@@ -112,7 +111,7 @@ func (a *applier) waitUntilApplied(ctx context.Context) bool {
 	a.mu.Lock()
 	a.waiting = append(a.waiting, applied)
 	a.mu.Unlock()
-	wakeup.Send(a.wakeup)
+	loops.Wake(a.wakeup)
 	select {
 	case <-applied:
 		return true

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // TestOverlayReplacesNeighbours stops two of eight POPs. The others choose new neighbours and stay

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/gossip/overlay"
-	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
+	"github.com/edgeproxy/edgeproxy/gossip/fanout"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 )
 
 // topology holds how this POP is connected to the other POPs. Up to Config.FanoutLimit POPs form a
@@ -15,7 +15,7 @@ import (
 type topology struct {
 	popCount      int  // listed POPs, including this one
 	aboveFanout   bool // there are more POPs than Config.FanoutLimit
-	trees         *overlay.Trees
+	trees         *fanout.Trees
 	stale         bool      // choose neighbours again now
 	chooseAgainAt time.Time // and at this time; zero if there is none
 }
@@ -52,7 +52,7 @@ func (m *Replicator) chooseNeighboursLocked(now time.Time) (next time.Time) {
 	}
 	chosen := map[string]bool{}
 	if t.aboveFanout {
-		for _, node := range overlay.Choose(m.cfg.Node, candidates) {
+		for _, node := range fanout.Choose(m.cfg.Node, candidates) {
 			chosen[node] = true
 		}
 	}
@@ -64,7 +64,7 @@ func (m *Replicator) chooseNeighboursLocked(now time.Time) (next time.Time) {
 		dial := !t.aboveFanout || p.fullMesh || chosen[node] || now.Before(neededUntil)
 		if p.chosen = chosen[node]; p.wantStream != dial {
 			p.wantStream = dial
-			wakeup.Send(p.wakeup)
+			loops.Wake(p.wakeup)
 		}
 		m.updateRoleLocked(p.stream, now)
 	}
@@ -76,7 +76,7 @@ func (m *Replicator) chooseNeighboursLocked(now time.Time) (next time.Time) {
 	if wasAbove != t.aboveFanout {
 		m.heartbeats.restart()
 		m.logSizeLocked()
-		wakeup.Send(m.heartbeats.wakeup)
+		loops.Wake(m.heartbeats.wakeup)
 	}
 	return t.chooseAgainAt
 }
@@ -92,7 +92,7 @@ func (m *Replicator) logSizeLocked() {
 }
 
 // neighbourCandidatesLocked counts the listed POPs and returns those that can be neighbours.
-func (m *Replicator) neighbourCandidatesLocked(now time.Time) (candidates []overlay.Peer) {
+func (m *Replicator) neighbourCandidatesLocked(now time.Time) (candidates []fanout.Peer) {
 	m.topology.popCount = 1
 	for _, p := range m.peers {
 		if !p.listed {
@@ -104,7 +104,7 @@ func (m *Replicator) neighbourCandidatesLocked(now time.Time) (candidates []over
 		case now.Before(p.refusesUntil):
 			m.topology.chooseAgainBy(p.refusesUntil)
 		default:
-			candidates = append(candidates, overlay.Peer{Node: p.node, RTT: p.rtt, Down: p.stream == nil && (p.down || p.err != "")})
+			candidates = append(candidates, fanout.Peer{Node: p.node, RTT: p.rtt, Down: p.stream == nil && (p.down || p.err != "")})
 		}
 	}
 	return candidates
@@ -131,7 +131,7 @@ func (m *Replicator) closeIfIdleLocked(p *peer, now time.Time) time.Time {
 // requestChoiceLocked makes Run choose neighbours again.
 func (m *Replicator) requestChoiceLocked() {
 	m.topology.stale = true
-	wakeup.Send(m.wakeup)
+	loops.Wake(m.wakeup)
 }
 
 // connectRandom opens a stream to a random POP that is not a neighbour, in a mesh above

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 )
 
 // treeCommand asks a neighbour to push the writes of an origin to this POP, or to stop that.
@@ -32,7 +32,7 @@ func (s *stream) queueTreeCommand(origins []string, command treeCommand) {
 		}
 	}
 	s.mu.Unlock()
-	wakeup.Send(s.wakeup)
+	loops.Wake(s.wakeup)
 }
 
 // appendTreeCommandsLocked moves the queued commands to b as frames. The caller holds s.mu.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/mesh/schema"
 )
 
 var certOrders = &schema.Table{Name: "cert_orders", Extends: "certs", ByPOPs: true, Help: "The order history for a row of certs.", Columns: []schema.Column{

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/clientset"
-	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/mesh/httproute"
+	"github.com/edgeproxy/edgeproxy/mesh/schema"
 )
 
 var clientRules = &schema.Table{Name: "client_rules", Help: "Which clients may connect. `edgeproxy client deny` and `client allow` write these rows. A row with an invalid value is ignored.", Columns: []schema.Column{
@@ -43,7 +43,7 @@ type Clients struct {
 	Country string       // ISO 3166-1 alpha-2, or "" if the set is no country
 }
 
-func (c Clients) String() string { return clientset.Set(c).String() }
+func (c Clients) String() string { return httproute.ClientSet(c).String() }
 
 // ParseClients reads a network such as 203.0.113.0/24, an IP address, a country such as BR, or "all".
 // Any other text is a *FieldError.
@@ -56,7 +56,7 @@ func ParseClients(text string) (Clients, error) {
 }
 
 func parseClients(text string) (Clients, error) {
-	set, err := clientset.Parse(text)
+	set, err := httproute.ParseClientSet(text)
 	return Clients(set), err
 }
 

@@ -1,10 +1,6 @@
 package mesh
 
-import (
-	"sync"
-
-	"github.com/edgeproxy/edgeproxy/internal/same"
-)
+import "sync"
 
 // serviceState belongs to all snapshots that share their services.
 type serviceState struct {
@@ -16,7 +12,7 @@ type serviceState struct {
 // SharesServices reports, without reading them, whether Services, Closed, NamedBy, Sites and OffDefault are known to be
 // those of an earlier snapshot, which may be nil. If so, all snapshots between the two had them too.
 func (s *Snapshot) SharesServices(earlier *Snapshot) bool {
-	return earlier != nil && s.state != nil && s.state == earlier.state && same.Slice(s.Services, earlier.Services)
+	return earlier != nil && s.state != nil && s.state == earlier.state && SameSlice(s.Services, earlier.Services)
 }
 
 // Derived is a value that follows from the services. It is computed when it is first used, and kept until they change.
@@ -30,7 +26,7 @@ func NewDerived[T any](compute func(*Snapshot) T) *Derived[T] { return &Derived[
 // Of returns the value for a snapshot. It must not be changed.
 func (d *Derived[T]) Of(s *Snapshot) T {
 	state := s.state
-	if state == nil || !same.Slice(s.Services, state.services) { // another package has set the services
+	if state == nil || !SameSlice(s.Services, state.services) { // another package has set the services
 		return d.compute(s)
 	}
 	value, ok := state.derived.Load(d)

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/randomrows"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 )
 
 func TestDerivedValueIsComputedOnceForEachStateOfTheServices(t *testing.T) {
@@ -19,7 +19,7 @@ func TestDerivedValueIsComputedOnceForEachStateOfTheServices(t *testing.T) {
 	computed, kept := 0, 0
 	derived := mesh.NewDerived(func(s *mesh.Snapshot) string { computed++; return describe(s) })
 	var earlier *mesh.Snapshot
-	for step := range randomrows.Steps(t, 300) {
+	for step := range meshtest.RandomSteps(t, 300) {
 		before := computed
 		if got, want := derived.Of(step.Followed), describe(step.Fresh); got != want {
 			t.Fatalf("got %s, want %s", got, want)

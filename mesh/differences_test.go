@@ -8,17 +8,16 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/geo"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/randomrows"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 )
 
 func TestUpdatesGiveTheSnapshotOfAllRows(t *testing.T) {
-	for step := range randomrows.Steps(t, 1000) {
+	for step := range meshtest.RandomSteps(t, 1000) {
 		got, want := step.Followed, step.Fresh
-		if !reflect.DeepEqual(backendlist.Of(got.Backends), backendlist.Of(want.Backends)) || !slices.Equal(got.Problems, want.Problems) ||
+		if !reflect.DeepEqual(meshtest.Backends(got.Backends), meshtest.Backends(want.Backends)) || !slices.Equal(got.Problems, want.Problems) ||
 			!reflect.DeepEqual(got.Services, want.Services) || !reflect.DeepEqual(got.Positions, want.Positions) {
-			t.Fatalf("after updates:\n%+v\n%v\nof all rows:\n%+v\n%v", backendlist.Of(got.Backends), got.Problems, backendlist.Of(want.Backends), want.Problems)
+			t.Fatalf("after updates:\n%+v\n%v\nof all rows:\n%+v\n%v", meshtest.Backends(got.Backends), got.Problems, meshtest.Backends(want.Backends), want.Problems)
 		}
 	}
 }
@@ -26,7 +25,7 @@ func TestUpdatesGiveTheSnapshotOfAllRows(t *testing.T) {
 func TestIndexesFollowLaterAndEarlierSets(t *testing.T) {
 	var sets []mesh.Backends
 	byRegion := mesh.NewIndex(func(b *mesh.Backend) string { return string(b.Region) })
-	for step := range randomrows.Steps(t, 500) {
+	for step := range meshtest.RandomSteps(t, 500) {
 		sets = append(sets, step.Followed.Backends)
 		set := sets[max(0, len(sets)-1-step.Random.IntN(5))]
 		expect := func(what string, got []*mesh.Backend, holds func(*mesh.Backend) bool) {
@@ -34,16 +33,16 @@ func TestIndexesFollowLaterAndEarlierSets(t *testing.T) {
 				t.Fatalf("%s: %+v, want %+v", what, got, want)
 			}
 		}
-		ip := netip.MustParseAddr(randomrows.IPs[0])
+		ip := netip.MustParseAddr(meshtest.IPs[0])
 		expect("limited", slices.Collect(set.Where(mesh.Limited).All()), func(b *mesh.Backend) bool { return b.HardLimit > 0 })
 		expect("at an address", slices.Collect(set.AtIP(ip)), func(b *mesh.Backend) bool { return b.Addr.Addr() == ip })
 		expect("at a port", slices.Collect(set.AtPort(80)), func(b *mesh.Backend) bool { return b.Addr.Port() == 80 })
-		for _, region := range randomrows.Regions {
+		for _, region := range meshtest.Regions {
 			if slices.Contains(set.Keys(byRegion), region) != set.HasRegion(geo.Region(region)) {
-				t.Fatalf("the keys are %q for %+v", set.Keys(byRegion), backendlist.Of(set))
+				t.Fatalf("the keys are %q for %+v", set.Keys(byRegion), meshtest.Backends(set))
 			}
 		}
-		for _, app := range randomrows.Apps {
+		for _, app := range meshtest.Apps {
 			expect("of "+app, slices.Collect(set.Where(mesh.Existing).OfApp(app)), func(b *mesh.Backend) bool { return b.App == app && !b.Deleted })
 			if hasBackends := len(slices.Collect(set.OfApp(app))) > 0; slices.Contains(slices.Collect(set.Apps()), app) != hasBackends {
 				t.Fatalf("app %q has backends: %t, but the apps are %q", app, hasBackends, slices.Collect(set.Apps()))

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/mesh/schema"
 )
 
 var dnsRecords = &schema.Table{Name: "dns_records", Help: "Records of the public zones, beside those of the apps. A row with an invalid value is ignored.", Columns: []schema.Column{

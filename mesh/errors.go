@@ -5,7 +5,7 @@ import (
 	"slices"
 	"unicode/utf8"
 
-	"github.com/edgeproxy/edgeproxy/internal/text/shortlist"
+	"github.com/edgeproxy/edgeproxy/internal/human"
 )
 
 // FieldError is the error of one column of a row.
@@ -21,7 +21,7 @@ func (e *FieldError) Error() string { return e.Field + ": " + e.Message }
 type FieldErrors []*FieldError
 
 func (e FieldErrors) Error() string {
-	return fmt.Sprintf("%v (%s)", e[0], shortlist.More(len(e)-1, ""))
+	return fmt.Sprintf("%v (%s)", e[0], human.More(len(e)-1, ""))
 }
 
 // Unwrap returns the errors for errors.Is and errors.As.

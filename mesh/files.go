@@ -6,8 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/internal/endpoint"
-	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/mesh/schema"
 )
 
 var filesOptions = []schema.Column{
@@ -29,14 +28,14 @@ func parsePHP(s string) (string, error) {
 	if s == "" {
 		return "", nil
 	}
-	host, port, err := endpoint.Split(s)
-	if err != nil || port == 0 || strings.HasPrefix(host, endpoint.TLSPrefix) {
+	host, port, err := SplitEndpoint(s)
+	if err != nil || port == 0 || strings.HasPrefix(host, TLSPrefix) {
 		return "", fmt.Errorf("%q is not an address of php-fpm, such as unix:/run/php/php-fpm.sock or 127.0.0.1:9000", clip(s))
 	}
 	if _, err := parseBackendAddress(host); err != nil {
 		return "", err
 	}
-	return endpoint.Join(host, fmt.Sprint(port)), nil
+	return JoinEndpoint(host, fmt.Sprint(port)), nil
 }
 
 func parseDirectory(s string) (string, error) {

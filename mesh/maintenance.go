@@ -3,7 +3,7 @@ package mesh
 import (
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/mesh/schema"
 )
 
 var popMaintenance = &schema.Table{Name: "pop_maintenance", Help: "POPs that an operator has taken out of service. Load balancers are told to send them no new clients; clients that still come are served.", Columns: []schema.Column{

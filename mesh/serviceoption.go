@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/mesh/schema"
 )
 
 var serviceOptions = &schema.Table{Name: "service_options", Extends: "services", Sparse: true, Help: "One more column of a service.", Columns: []schema.Column{

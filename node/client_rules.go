@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/node/internal/traffic/clientrules"
+	"github.com/edgeproxy/edgeproxy/node/internal/meshwide"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -71,7 +71,7 @@ func (n *Node) explainClientRules(e *route.Explanation, client netip.Addr) {
 	if rule == nil {
 		return
 	}
-	if e.Rule = clientrules.Text(rule); !rule.Allow {
+	if e.Rule = meshwide.RuleText(rule); !rule.Allow {
 		e.Chosen, e.Reason, e.Answer = "", route.ReasonDenied, ""
 	}
 }

@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"github.com/edgeproxy/edgeproxy/config"
-	"github.com/edgeproxy/edgeproxy/dns"
-	"github.com/edgeproxy/edgeproxy/node/internal/doors/dnsserver"
+	"github.com/edgeproxy/edgeproxy/node/internal/dns"
+	"github.com/edgeproxy/edgeproxy/node/internal/dns/nameserver"
 )
 
 // openDNS creates the server if DNS is on, for the sockets that are open.
@@ -14,10 +14,10 @@ func (n *Node) openDNS(cfg *config.Config) (err error) {
 	if n.sockets.DNS == nil {
 		return nil
 	}
-	n.dnsServer, err = dnsserver.New(dnsserver.Config{
+	n.dnsServer, err = dns.New(dns.Config{
 		Self: n.configuredPOP(), Upgraded: n.opts.Estate.Succeeds(),
-		DNS: dns.Config{Domain: cfg.DNSDomain, Overlay: cfg.WGNetworks, Forward: cfg.DNSForward, Public: cfg.PublicZones, Clients: cfg.DNSClients},
-	}, dnsserver.Parts{Mesh: &n.db, Router: n.router, Countries: n.geo, Health: n.health, Overlay: n.overlay, POPs: n.pops, Readiness: n.readiness}, n.log)
+		DNS: nameserver.Config{Domain: cfg.DNSDomain, Overlay: cfg.WGNetworks, Forward: cfg.DNSForward, Public: cfg.PublicZones, Clients: cfg.DNSClients},
+	}, dns.Parts{Mesh: &n.db, Router: n.router, Countries: n.geo, Health: n.health, Overlay: n.overlay, POPs: n.pops, Readiness: n.readiness}, n.log)
 	if err != nil {
 		return fmt.Errorf("%s: %w", cfg.Origin("dns_domain"), err)
 	}

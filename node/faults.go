@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/node/internal/traffic/listeners"
+	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
 )
 
 // faults returns this POP's current faults, and those that other live POPs have published.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/coreos/go-systemd/v22/daemon"
-	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 )
 
 // maxStartTime is the time after which systemd hears that the POP has started, even if it still waits for
@@ -25,7 +25,7 @@ func (n *Node) awaitRows(ctx, accepting context.Context) bool {
 			lastReported = reasons[0]
 			n.log.Info().Str("reason", lastReported).Msg("accepting no clients yet")
 		}
-		if !sleep.For(ctx, 10*time.Millisecond) || accepting.Err() != nil {
+		if !loops.Sleep(ctx, 10*time.Millisecond) || accepting.Err() != nil {
 			return false
 		}
 	}

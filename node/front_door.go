@@ -8,9 +8,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/geo"
-	"github.com/edgeproxy/edgeproxy/node/internal/doors/dnsserver"
-	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
-	"github.com/edgeproxy/edgeproxy/node/internal/process/settings"
+	"github.com/edgeproxy/edgeproxy/gossip/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/dns"
 )
 
 // meshTime returns mesh time, or this machine's time without a mesh.
@@ -34,10 +33,10 @@ func (n *Node) EnablePOP(ctx context.Context, name string) error { return n.pops
 
 // Zones implements api.FrontDoor.
 func (n *Node) Zones(context.Context) (api.Zones, error) {
-	servers := dnsserver.NameServers(n.router.Snapshot().DNSRecords, n.cfg.PublicAddrs, n.db.POPs())
+	servers := dns.NameServers(n.router.Snapshot().DNSRecords, n.cfg.PublicAddrs, n.db.POPs())
 	zones, cfg := api.Zones{Zones: append([]string{}, n.cfg.PublicZones...), Servers: servers}, n.latest.Load()
-	countries, err := settings.Countries(cfg)
-	if err == nil && !settings.Router(cfg).KeepsNear {
+	countries, err := countryTable(cfg)
+	if err == nil && !routerSettings(cfg).KeepsNear {
 		zones.RelayedCountries = n.dnsServer.RelayedCountries(countries)
 	}
 	return zones, err
@@ -46,7 +45,7 @@ func (n *Node) Zones(context.Context) (api.Zones, error) {
 // SetNameServers implements api.FrontDoor. It replaces the name servers of the public zones.
 func (n *Node) SetNameServers(ctx context.Context, names []string) error {
 	public := append([]poplist.POP{n.configuredPOP()}, n.db.POPs().Peers...)
-	rows, err := dnsserver.NameServerRows(names, func(name string) (poplist.POP, error) {
+	rows, err := dns.NameServerRows(names, func(name string) (poplist.POP, error) {
 		if at := slices.IndexFunc(public, func(p poplist.POP) bool { return p.Name == name }); at >= 0 {
 			return public[at], nil
 		}
@@ -56,7 +55,7 @@ func (n *Node) SetNameServers(ctx context.Context, names []string) error {
 		return err
 	}
 	return n.db.Write(ctx, func(tx *sqlite.Tx) error {
-		return dnsserver.ReplaceNameServers(tx, n.router.Snapshot().DNSRecords, rows)
+		return dns.ReplaceNameServers(tx, n.router.Snapshot().DNSRecords, rows)
 	})
 }
 

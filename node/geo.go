@@ -7,14 +7,13 @@ import (
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/geo/mmdb"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/node/internal/process/settings"
-	"github.com/edgeproxy/edgeproxy/node/internal/traffic/clientrules"
+	"github.com/edgeproxy/edgeproxy/node/internal/meshwide"
 	"github.com/rs/zerolog"
 )
 
 // openGeo opens the country database. A damaged file fails an upgrade, because the old process may have better data.
 func (n *Node) openGeo(cfg *config.Config) error {
-	table, err := settings.Countries(cfg)
+	table, err := countryTable(cfg)
 	if err != nil {
 		return err
 	}
@@ -25,7 +24,7 @@ func (n *Node) openGeo(cfg *config.Config) error {
 	}
 	n.geo, err = mmdb.New(mmdb.Config{Path: cfg.GeoIPPath, AllowFallback: !n.opts.Estate.Succeeds(), OnReload: onReload}, table)
 	if err == nil {
-		n.geo.SetNetworks(settings.Networks(cfg))
+		n.geo.SetNetworks(regionNetworks(cfg))
 		warnIfIPv4Only(log, n.geo.Info())
 	}
 	return err
@@ -52,7 +51,7 @@ func (n *Node) checkGeoFallback(context.Context) error {
 	if !n.geo.IsFallback() {
 		return nil
 	}
-	if rule := clientrules.NamingCountry(n.router.Snapshot(), n.opts.Now()); rule != "" {
+	if rule := meshwide.NamingCountry(n.router.Snapshot(), n.opts.Now()); rule != "" {
 		return fmt.Errorf("%w (the embedded database cannot replace it, because %s names a country)", n.geo.Err(), rule)
 	}
 	n.log.Error().Err(n.geo.Err()).Msg("the country database is damaged, starting with the embedded one")
@@ -76,7 +75,7 @@ func (n *Node) geoFaults() []mesh.Fault {
 	if n.geo.IsFallback() {
 		effect = "uses the embedded GeoIP data"
 	}
-	if clientrules.NamingCountry(n.router.Snapshot(), n.opts.Now()) != "" {
+	if meshwide.NamingCountry(n.router.Snapshot(), n.opts.Now()) != "" {
 		if n.geo.IsFallback() {
 			effect += ", admits no client by country"
 		}

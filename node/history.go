@@ -5,15 +5,14 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/crdt/history"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
-	"github.com/edgeproxy/edgeproxy/history"
-	"github.com/edgeproxy/edgeproxy/node/internal/operator/admin"
-	"github.com/edgeproxy/edgeproxy/node/internal/operator/changes"
+	"github.com/edgeproxy/edgeproxy/node/internal/admin"
 )
 
 // Changes implements api.History.
 func (n *Node) Changes(ctx context.Context, q api.ChangeQuery) ([]api.Change, error) {
-	return changes.List(ctx, n.db.Store(), q, n.meshTime)
+	return admin.ListChanges(ctx, n.db.Store(), q, n.meshTime)
 }
 
 // Undo implements api.History.
@@ -24,7 +23,7 @@ func (n *Node) Undo(ctx context.Context, u api.Undo) (api.Undone, error) {
 	defer n.listeners.CatchUp(ctx)
 	// The data layer may be replaced while the store writes.
 	catchUp := func(ctx context.Context) error { return n.db.Loader().CatchUp(ctx) }
-	return changes.Undo(ctx, n.db.Store(), n.router.Snapshot(), catchUp, admin.WatchUndo(ctx, &n.popAdmin), u)
+	return admin.UndoChanges(ctx, n.db.Store(), n.router.Snapshot(), catchUp, admin.WatchUndo(ctx, &n.popAdmin), u)
 }
 
 // recentChanges returns the changes within a duration before now, the latest first.

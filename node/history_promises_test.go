@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 )
 
 // The steps and checks of TestHistories in which replacements and faults come together.
@@ -210,7 +210,7 @@ func (c *limitedClients) run(ctx context.Context, n *Node) {
 	for ctx.Err() == nil {
 		rights, held := n.router.Slots.Get(limitedBackend).Rights(), int64(0)
 		round, cancel := context.WithTimeout(ctx, 30*time.Second)
-		for sleep.For(round, 100*time.Millisecond) {
+		for loops.Sleep(round, 100*time.Millisecond) {
 			taken := rights.GiveBack(hardLimit) // unused rights, as a connection takes them
 			if held += taken; c.open.Add(taken) > hardLimit {
 				c.exceeded.Store(true)

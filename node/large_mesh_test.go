@@ -10,7 +10,8 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
-	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
+	"github.com/edgeproxy/edgeproxy/mesh/httproute"
+	"github.com/edgeproxy/edgeproxy/proxy/ratelimit"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -30,7 +31,7 @@ func TestLimitsAboveTheFanoutLimit(t *testing.T) {
 		limit, _ := first.router.Snapshot().Service("web").Routes[0].Limit()
 		elsewhere := ratelimit.NewTable(time.Now())
 		for range 2 {
-			elsewhere.Take(ratelimit.Request{App: "web", Client: netip.MustParseAddr("192.0.2.1")}, []ratelimit.Limit{limit}, time.Now())
+			elsewhere.Take(ratelimit.Request{App: "web", Client: netip.MustParseAddr("192.0.2.1")}, []httproute.RateLimit{limit}, time.Now())
 		}
 		first.rateLimits.Merge(elsewhere.Standing(time.Now())...)
 		time.Sleep(time.Second)

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/edgeproxy/edgeproxy/config"
-	"github.com/edgeproxy/edgeproxy/internal/system/hostaddr"
+	"github.com/edgeproxy/edgeproxy/internal/netx"
 )
 
 // namedAddr is an IP address that a setting names.
@@ -43,7 +43,7 @@ func namedAddrs(cfg *config.Config) (all []*namedAddr) {
 func lostAddrs(all []*namedAddr, inPublicZone bool) (lost []string) {
 	for _, a := range all {
 		isInUse := a.setting != "public_addr" || inPublicZone
-		if hostaddr.Has(a.addr) {
+		if netx.HostHas(a.addr) {
 			a.wasLocal.Store(true)
 		} else if isInUse && a.wasLocal.Load() {
 			lost = append(lost, fmt.Sprintf("%s (%s)", a.setting, a.addr))

@@ -10,8 +10,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
-	"github.com/edgeproxy/edgeproxy/internal/protocol"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/gossip/protocol"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 var nearby = memnet.Config{Latency: 10 * time.Millisecond}

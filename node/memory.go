@@ -3,7 +3,7 @@ package node
 import (
 	"context"
 
-	"github.com/edgeproxy/edgeproxy/internal/system/memtune"
+	"github.com/edgeproxy/edgeproxy/internal/memtune"
 )
 
 // limitMemory keeps the process within its memory until stop is called, so also while it drains after an upgrade.

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/history"
+	"github.com/edgeproxy/edgeproxy/crdt/history"
 )
 
 // TestApplyNamesItsChange: each of several files in a row gets the ID of its own change, also while the clock goes back.

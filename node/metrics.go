@@ -5,9 +5,9 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/node/internal/replica/replication"
-	"github.com/edgeproxy/edgeproxy/node/internal/reports/metrics"
-	"github.com/edgeproxy/edgeproxy/node/internal/reports/warnings"
+	"github.com/edgeproxy/edgeproxy/node/internal/replication"
+	"github.com/edgeproxy/edgeproxy/node/internal/status/metrics"
+	"github.com/edgeproxy/edgeproxy/node/internal/status/warnings"
 )
 
 // metrics returns the handler for /metrics.

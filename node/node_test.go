@@ -10,8 +10,8 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/config"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/tempdir"
-	"github.com/edgeproxy/edgeproxy/node/internal/process/watchdog"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
+	"github.com/edgeproxy/edgeproxy/node/internal/readiness"
 	"github.com/rs/zerolog"
 	"go.uber.org/goleak"
 )
@@ -19,23 +19,23 @@ import (
 // TestMain ignores a probe of memberlist that outlives its ring by some seconds
 // (membership.Linger).
 func TestMain(m *testing.M) {
-	tempdir.InMemory()
+	testkit.TempDirInMemory()
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/hashicorp/memberlist.(*Memberlist).probeNode"))
 }
 
 // start runs a POP on free ports until the test ends.
 func start(t testing.TB, env ...string) *Node {
 	t.Helper()
-	return startWith(t, watchdog.DefaultLimits, env...)
+	return startWith(t, readiness.DefaultWatchdogLimits, env...)
 }
 
 // startWith is start with other watchdog limits.
-func startWith(t testing.TB, limits watchdog.Limits, env ...string) *Node {
+func startWith(t testing.TB, limits readiness.WatchdogLimits, env ...string) *Node {
 	t.Helper()
 	return startLogging(t, zerolog.New(zerolog.NewTestWriter(t)), limits, env...)
 }
 
-func startLogging(t testing.TB, log zerolog.Logger, limits watchdog.Limits, env ...string) *Node {
+func startLogging(t testing.TB, log zerolog.Logger, limits readiness.WatchdogLimits, env ...string) *Node {
 	t.Helper()
 	cfg, _, err := config.Load(nil, append([]string{
 		"EDGEPROXY_DB_PATH=" + filepath.Join(t.TempDir(), "routing.db"), "EDGEPROXY_HEALTH_CHECK=off",

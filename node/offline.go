@@ -11,14 +11,12 @@ import (
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/geo/mmdb"
-	"github.com/edgeproxy/edgeproxy/internal/system/filemode"
+	"github.com/edgeproxy/edgeproxy/internal/disk"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/node/internal/operator/admin"
-	"github.com/edgeproxy/edgeproxy/node/internal/operator/filecheck"
-	"github.com/edgeproxy/edgeproxy/node/internal/process/installation"
-	"github.com/edgeproxy/edgeproxy/node/internal/process/settings"
-	"github.com/edgeproxy/edgeproxy/node/internal/replica/datalayer"
-	"github.com/edgeproxy/edgeproxy/node/internal/rows/snapshot"
+	"github.com/edgeproxy/edgeproxy/node/internal/admin"
+	"github.com/edgeproxy/edgeproxy/node/internal/datalayer"
+	"github.com/edgeproxy/edgeproxy/node/internal/installation"
+	"github.com/edgeproxy/edgeproxy/node/internal/tables"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
 )
@@ -38,7 +36,7 @@ func (f *File) Status(ctx context.Context) (api.Status, error) {
 
 // OpenFile opens the database and country file that cfg names.
 func OpenFile(ctx context.Context, cfg *config.Config) (*File, error) {
-	table, err := settings.Countries(cfg)
+	table, err := countryTable(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -46,21 +44,21 @@ func OpenFile(ctx context.Context, cfg *config.Config) (*File, error) {
 	if err != nil {
 		return nil, err
 	}
-	countries.SetNetworks(settings.Networks(cfg))
+	countries.SetNetworks(regionNetworks(cfg))
 	if _, err := os.Stat(cfg.DBPath); errors.Is(err, fs.ErrNotExist) {
-		defer filemode.InheritOwner(cfg.DBPath)
+		defer disk.InheritOwner(cfg.DBPath)
 	}
 	store, err := sqlite.Open(ctx, cfg.DBPath)
 	if err != nil {
 		return nil, err
 	}
 	router := route.NewRouter(route.NewAffinity(0, 0))
-	router.Tune(settings.Router(cfg))
-	publish := func(u snapshot.Update) *mesh.Snapshot {
+	router.Tune(routerSettings(cfg))
+	publish := func(u tables.Update) *mesh.Snapshot {
 		router.Update(u.Snapshot, time.Now())
 		return u.Snapshot
 	}
-	loader := snapshot.New(snapshot.Config{Self: settings.Self(cfg, cfg.NodeID), Positions: settings.Positions(cfg)}, store, publish, zerolog.Nop())
+	loader := tables.NewLoader(tables.LoaderConfig{Self: selfPOP(cfg, cfg.NodeID), Positions: regionPositions(cfg)}, store, publish, zerolog.Nop())
 	if err := loader.Refresh(ctx); err != nil {
 		store.Close()
 		return nil, err
@@ -93,11 +91,11 @@ func Check(ctx context.Context, cfg *config.Config) []Finding {
 	if err := installation.CheckLeft(cfg.DBPath, cfg.Drain, false); err != nil {
 		found = append(found, Finding{Where: "start", Problem: err.Error()})
 	}
-	for _, f := range filecheck.Run(ctx, cfg, reservedAddrs(Addrs{Listen: cfg.Listen, API: cfg.APIAddr, Gossip: cfg.GossipAddr, Sync: cfg.SyncAddr, DNS: cfg.DNSListen()})) {
+	for _, f := range checkFiles(ctx, cfg, reservedAddrs(Addrs{Listen: cfg.Listen, API: cfg.APIAddr, Gossip: cfg.GossipAddr, Sync: cfg.SyncAddr, DNS: cfg.DNSListen()})) {
 		found = append(found, Finding(f))
 	}
 	return found
 }
 
 // CheckAdvice returns advice on cfg and the database that it names. Unlike a Finding, it needs no action.
-func CheckAdvice(ctx context.Context, cfg *config.Config) []string { return filecheck.Advice(ctx, cfg) }
+func CheckAdvice(ctx context.Context, cfg *config.Config) []string { return fileAdvice(ctx, cfg) }

@@ -4,11 +4,11 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // timersMu is held by one simulation, or shared by tests in real time. A POP resets the timers of all POPs of
-// its process in package ticks, and the runtime crashes if one of them belongs to another time.
+// its process in package loops, and the runtime crashes if one of them belongs to another time.
 var timersMu sync.RWMutex
 
 // parallelInRealTime takes the place of t.Parallel in a test that starts POPs outside a simulation.

@@ -15,10 +15,10 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/node/internal/process/watchdog"
-	"github.com/edgeproxy/edgeproxy/node/internal/rows/backendrows"
+	"github.com/edgeproxy/edgeproxy/node/internal/readiness"
+	"github.com/edgeproxy/edgeproxy/node/internal/tables"
 	"github.com/rs/zerolog"
 )
 
@@ -58,7 +58,7 @@ func FuzzRegister(f *testing.F) {
 	} {
 		f.Add(seed, "a", `{"failing":"down"}`)
 	}
-	n := startLogging(f, zerolog.Nop(), watchdog.DefaultLimits)
+	n := startLogging(f, zerolog.Nop(), readiness.DefaultWatchdogLimits)
 	f.Fuzz(func(t *testing.T, body, id, heartbeatBody string) {
 		code, text := post(t, n, "/api/v1/register", body)
 		if code >= 500 || code != 201 && !json.Valid([]byte(text)) {
@@ -94,7 +94,7 @@ func FuzzRegister(f *testing.F) {
 		}
 		err = n.db.Store().Write(context.WithoutCancel(t.Context()), func(tx *sqlite.Tx) error {
 			for id := range exists {
-				if err := backendrows.Delete(tx, id.(string)); err != nil {
+				if err := tables.DeleteBackend(tx, id.(string)); err != nil {
 					return err
 				}
 			}

@@ -10,9 +10,9 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
-	"github.com/edgeproxy/edgeproxy/frontdoor"
+	"github.com/edgeproxy/edgeproxy/geo/steering"
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // simulateWithBase calls test with a mesh of one POP with a disk and some ephemeral ones.
@@ -239,7 +239,7 @@ func TestPOPsThatStartLaterDelayNoReadiness(t *testing.T) {
 				}
 				time.Sleep(3 * time.Second)
 				for _, p := range m.pops {
-					if state := p.db.POPs().Self.State; state != frontdoor.Ready {
+					if state := p.db.POPs().Self.State; state != steering.Ready {
 						t.Errorf("%s is %s", p.name, state)
 					}
 				}

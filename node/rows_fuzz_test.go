@@ -17,7 +17,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/node/internal/rows/snapshot"
+	"github.com/edgeproxy/edgeproxy/node/internal/tables"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
 )
@@ -209,8 +209,8 @@ func useRows(t *testing.T, n *Node) {
 
 // loadAsAtStart reads all rows with a new loader. The POP's own loader reads only the changes.
 func loadAsAtStart(t *testing.T, n *Node) {
-	publish := func(u snapshot.Update) *mesh.Snapshot { return u.Snapshot }
-	if err := snapshot.New(snapshot.Config{Self: n.self}, n.db.Store(), publish, zerolog.Nop()).Refresh(t.Context()); err != nil {
+	publish := func(u tables.Update) *mesh.Snapshot { return u.Snapshot }
+	if err := tables.NewLoader(tables.LoaderConfig{Self: n.self}, n.db.Store(), publish, zerolog.Nop()).Refresh(t.Context()); err != nil {
 		t.Fatalf("load all rows: %v", err)
 	}
 }

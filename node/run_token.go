@@ -1,6 +1,6 @@
 package node
 
-import "github.com/edgeproxy/edgeproxy/internal/runtoken"
+import "github.com/edgeproxy/edgeproxy/api/runtoken"
 
 // issueRunToken writes the token file. The API must have its port by now, so that no other program can get the new token.
 func (n *Node) issueRunToken() {

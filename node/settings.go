@@ -6,20 +6,19 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/config"
-	"github.com/edgeproxy/edgeproxy/node/internal/process/settings"
 )
 
 // configure applies the current configuration and the number of service listeners to the
 // proxy.
 func (n *Node) configure() {
 	cfg := n.latest.Load()
-	s := settings.Proxy(cfg, int(n.serviceListeners.Load()))
+	s := proxySettings(cfg, int(n.serviceListeners.Load()))
 	n.server.Configure(s)
 	n.health.SetIdleTimeout(cfg.IdleTimeout)
 	n.gates.Off.Store(!cfg.OverloadGate)
 	n.server.Outliers().SetEnabled(cfg.Outliers)
 	n.server.RequestLog().Configure(n.cfg.DBPath+".requests", cfg.KeepRequests)
-	n.router.LimitLoops(settings.LoopLimit(s.MaxConnections), cfg.AllowBackends)
+	n.router.LimitLoops(loopLimit(s.MaxConnections), cfg.AllowBackends)
 }
 
 // Reload applies the settings that can change while the POP runs, and loads the country
@@ -35,23 +34,23 @@ func (n *Node) Reload(ctx context.Context, cfg *config.Config) {
 	for _, key := range n.waitingSettings(cfg) {
 		n.log.Warn().Str("setting", key).Str("from", cfg.Origin(key)).Msg("changed setting needs a restart")
 	}
-	table, err := settings.Countries(cfg)
+	table, err := countryTable(cfg)
 	if err != nil {
 		n.log.Error().Err(err).Msg("configuration not reloaded")
 		n.RejectSettings(err)
 		return
 	}
-	check, err := settings.DefaultCheck(cfg)
+	check, err := defaultCheck(cfg)
 	if err != nil {
 		n.log.Error().Err(err).Msg("configuration not reloaded")
 		n.RejectSettings(err)
 		return
 	}
 	n.health.SetDefaultCheck(check)
-	n.router.Tune(settings.Router(cfg))
+	n.router.Tune(routerSettings(cfg))
 	n.loopGuard.SetAllowed(cfg.AllowBackends)
 	n.geo.SetTable(table)
-	n.geo.SetNetworks(settings.Networks(cfg))
+	n.geo.SetNetworks(regionNetworks(cfg))
 	if err := n.geo.Reload(); err != nil {
 		logGeo(n.log, n.geo.Info(), err)
 	}
@@ -61,8 +60,8 @@ func (n *Node) Reload(ctx context.Context, cfg *config.Config) {
 	n.affinity.SetTTL(cfg.BindingTTL)
 	n.latest.Store(cfg)
 	n.configure()
-	n.positions.Store(new(settings.Positions(cfg)))
-	n.db.Loader().SetPositions(ctx, settings.Positions(cfg))
+	n.positions.Store(new(regionPositions(cfg)))
+	n.db.Loader().SetPositions(ctx, regionPositions(cfg))
 	if r := n.db.Replication(); r != nil {
 		r.Membership.UpdateTags()
 	}

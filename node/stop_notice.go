@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/node/internal/members/poplist"
-	"github.com/edgeproxy/edgeproxy/node/internal/replica/replication"
+	"github.com/edgeproxy/edgeproxy/gossip/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/replication"
 )
 
 // lastChangesTimeout limits the wait of sendYieldedChanges.

@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/config"
-	"github.com/edgeproxy/edgeproxy/node/internal/traffic/listeners"
+	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
 	"github.com/rs/zerolog"
 	"golang.org/x/sys/unix"
 )

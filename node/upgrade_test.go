@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/config"
+	"github.com/edgeproxy/edgeproxy/gossip/protocol"
 	"github.com/edgeproxy/edgeproxy/internal/handover"
-	"github.com/edgeproxy/edgeproxy/internal/protocol"
-	"github.com/edgeproxy/edgeproxy/node/internal/process/upgrade"
+	"github.com/edgeproxy/edgeproxy/node/internal/upgrade"
 	"github.com/rs/zerolog"
 )
 

@@ -5,19 +5,19 @@ import (
 	"os"
 
 	"github.com/coreos/go-systemd/v22/daemon"
-	"github.com/edgeproxy/edgeproxy/internal/progress"
-	"github.com/edgeproxy/edgeproxy/internal/system/atomicfile"
-	"github.com/edgeproxy/edgeproxy/node/internal/process/watchdog"
-	"github.com/edgeproxy/edgeproxy/node/internal/replica/datalayer"
+	"github.com/edgeproxy/edgeproxy/internal/disk"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
+	"github.com/edgeproxy/edgeproxy/node/internal/datalayer"
+	"github.com/edgeproxy/edgeproxy/node/internal/readiness"
 )
 
-// watchedPOP implements watchdog.POP.
+// watchedPOP implements readiness.WatchedPOP.
 type watchedPOP struct{ n *Node }
 
-// DataLayer implements watchdog.POP.
-func (p watchedPOP) DataLayer() watchdog.DataLayer { return watchedLayer{p.n, p.n.db.Current()} }
+// DataLayer implements readiness.WatchedPOP.
+func (p watchedPOP) DataLayer() readiness.DataLayer { return watchedLayer{p.n, p.n.db.Current()} }
 
-// AcceptProgress implements watchdog.POP. The loop has work while connections wait to be
+// AcceptProgress implements readiness.WatchedPOP. The loop has work while connections wait to be
 // accepted. It makes progress while the number of accepted connections, errors and pauses
 // grows.
 func (p watchedPOP) AcceptProgress() uint64 {
@@ -28,17 +28,17 @@ func (p watchedPOP) AcceptProgress() uint64 {
 	return 2*(st.Accepted+st.AcceptErrors+st.AcceptPauses) + 1
 }
 
-// TestDisk implements watchdog.POP.
+// TestDisk implements readiness.WatchedPOP.
 func (p watchedPOP) TestDisk() {
 	path := p.n.cfg.DBPath + ".test"
-	_ = atomicfile.Write(path, []byte("\n"), 0o600) // a disk that fails does not hang
+	_ = disk.WriteFile(path, []byte("\n"), 0o600) // a disk that fails does not hang
 	_ = os.Remove(path)
 }
 
-// NotifyAlive implements watchdog.POP.
+// NotifyAlive implements readiness.WatchedPOP.
 func (watchedPOP) NotifyAlive() { notify(daemon.SdNotifyWatchdog) }
 
-// watchedLayer implements watchdog.DataLayer.
+// watchedLayer implements readiness.DataLayer.
 type watchedLayer struct {
 	n *Node
 	d *datalayer.Layer
@@ -47,10 +47,10 @@ type watchedLayer struct {
 func (l watchedLayer) Replaced() bool                    { return l.d.Replaced() }
 func (l watchedLayer) Replace(ctx context.Context) error { return l.n.replaceDataLayer(ctx, l.d) }
 
-// Loops implements watchdog.DataLayer. While another program locks the database, a loop can queue behind many
+// Loops implements readiness.DataLayer. While another program locks the database, a loop can queue behind many
 // writes that time out one after the other. So each timeout counts as a step of all loops.
-func (l watchedLayer) Loops() []*progress.Watch {
-	all := []*progress.Watch{{Name: "database", At: l.d.Loader.Progress}}
+func (l watchedLayer) Loops() []*loops.ProgressWatch {
+	all := []*loops.ProgressWatch{{Name: "database", At: l.d.Loader.Progress}}
 	if m := l.d.Replication; m != nil {
 		all = append(all, m.Loops()...)
 	}

@@ -9,8 +9,8 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
-	"github.com/edgeproxy/edgeproxy/node/internal/process/watchdog"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
+	"github.com/edgeproxy/edgeproxy/node/internal/readiness"
 )
 
 // TestStuckInApply: the loop that stores records from other POPs blocks for ever at a lock.
@@ -19,7 +19,7 @@ import (
 func TestStuckInApply(t *testing.T) {
 	needs.Slow(t)
 	parallelInRealTime(t)
-	quick := watchdog.Limits{Interval: 50 * time.Millisecond, StuckAfter: 100, StopTimeout: 5 * time.Second}
+	quick := readiness.WatchdogLimits{Interval: 50 * time.Millisecond, StuckAfter: 100, StopTimeout: 5 * time.Second}
 	a := startWith(t, quick)
 	b := startWith(t, quick, "EDGEPROXY_JOIN="+a.Addrs().Gossip)
 	backend := greeter(t, "hello")
@@ -56,7 +56,7 @@ func TestStuckInApply(t *testing.T) {
 func TestLockTimeoutIsAStepOfALoopThatWaits(t *testing.T) {
 	needs.Slow(t)
 	parallelInRealTime(t)
-	never := watchdog.Limits{Interval: time.Hour, StuckAfter: 1, StopTimeout: time.Minute}
+	never := readiness.WatchdogLimits{Interval: time.Hour, StuckAfter: 1, StopTimeout: time.Minute}
 	a := startWith(t, never)
 	b := startWith(t, never, "EDGEPROXY_JOIN="+a.Addrs().Gossip)
 	const insert = "INSERT INTO backends (id, app, region, wg_ip, port) VALUES ('web-1', 'web', 'sa', '127.0.0.1', 1)"

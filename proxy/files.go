@@ -7,7 +7,7 @@ import (
 	"os"
 	"sync"
 
-	"github.com/edgeproxy/edgeproxy/internal/system/descriptor"
+	"github.com/edgeproxy/edgeproxy/internal/sys"
 )
 
 // Files returns copies of the sockets that listen at ln's address, ln's own first, for
@@ -101,7 +101,7 @@ func (s *servedListeners) files(ln *net.TCPListener) ([]*os.File, error) {
 // duplicateFiles returns duplicates of the listeners' descriptors.
 func duplicateFiles(lns []*net.TCPListener) (files []*os.File, err error) {
 	for _, ln := range lns {
-		f, ferr := descriptor.Copy(ln)
+		f, ferr := sys.CopyDescriptor(ln)
 		if err = errors.Join(err, ferr); ferr == nil {
 			files = append(files, f)
 		}

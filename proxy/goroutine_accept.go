@@ -9,11 +9,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 	"github.com/rs/zerolog"
-
-	"github.com/edgeproxy/edgeproxy/internal/loops/backoff"
-	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
-	"github.com/edgeproxy/edgeproxy/internal/loops/throttle"
 )
 
 // acceptFrom serves the connections of a listener until ctx ends, then closes the listener.
@@ -122,7 +119,7 @@ func (s *Server) runWorker(cl *clientListener, conn *net.TCPConn) {
 type pauser struct {
 	log     zerolog.Logger
 	delay   time.Duration
-	warning throttle.Throttle
+	warning loops.Throttle
 }
 
 func (p *pauser) reset() { p.delay = 0 }
@@ -131,12 +128,12 @@ func (p *pauser) wait(ctx context.Context, err error) {
 	if errors.Is(err, syscall.ECONNABORTED) {
 		return // the client has gone; no resource is short
 	}
-	sleep.For(ctx, p.nextDelay(err))
+	loops.Sleep(ctx, p.nextDelay(err))
 }
 
 // nextDelay returns the time to wait after err, and logs err.
 func (p *pauser) nextDelay(err error) time.Duration {
-	p.delay = backoff.Next(p.delay, 5*time.Millisecond, 500*time.Millisecond)
+	p.delay = loops.NextBackoff(p.delay, 5*time.Millisecond, 500*time.Millisecond)
 	if p.warning.Allow(time.Now(), time.Second) {
 		p.log.Warn().Err(err).Dur("pause_ms", p.delay).Msg("cannot accept connections, pausing")
 	}

@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/dialer"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
+	"github.com/edgeproxy/edgeproxy/proxy/dialer"
 )
 
 // scriptedPOP takes early data. It answers a request only when it has all the early data that it
@@ -95,7 +95,7 @@ func TestEarlyData(t *testing.T) {
 				r := start(t, impl.make, setup{Config: Config{Tunnels: pop}, targets: targets, port: NewPort()})
 				r.relayUnderTest.(counting).Set(r.port, test.service)
 				snap := snapshot(t, targets)
-				backendlist.Edit(&snap.Backends, func(all []mesh.Backend) {
+				meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) {
 					for i := range all {
 						all[i].At, all[i].Through = "other", "other"
 					}

@@ -7,8 +7,8 @@ import (
 	"net"
 	"syscall"
 
-	"github.com/edgeproxy/edgeproxy/internal/dialer"
-	"github.com/edgeproxy/edgeproxy/internal/system/rawio"
+	"github.com/edgeproxy/edgeproxy/internal/sys"
+	"github.com/edgeproxy/edgeproxy/proxy/dialer"
 	"golang.org/x/sys/unix"
 )
 
@@ -37,7 +37,7 @@ func (d *direction) move(buf []byte) bool {
 		d.err = net.ErrClosed // a transfer that never waits would not notice the deadline
 		return false
 	}
-	n, err := rawio.Read(d.src.fd, buf)
+	n, err := sys.RawRead(d.src.fd, buf)
 	switch {
 	case err == syscall.EAGAIN:
 		return false
@@ -72,7 +72,7 @@ func (d *direction) write(b []byte) error {
 func (d *direction) writeAvailable(rest *[]byte) error {
 	for len(*rest) > 0 {
 		before := d.beginWrite(len(*rest))
-		n, err := rawio.Write(d.dst.fd, *rest)
+		n, err := sys.RawWrite(d.dst.fd, *rest)
 		if err != nil {
 			return err
 		}

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 )
 
 // registry holds every session that is being relayed, for the tasks that need all of
@@ -95,7 +95,7 @@ func (s *Server) sweepUntil(stop <-chan struct{}) {
 		select {
 		case <-stop:
 			return
-		case now := <-time.After(ticks.Until(s.settings.Load().sweepInterval())):
+		case now := <-time.After(loops.UntilTick(s.settings.Load().sweepInterval())):
 			settings := s.settings.Load()
 			s.sessions.each(func(c *session) { c.check(now, settings) })
 		}

@@ -4,9 +4,9 @@ import (
 	"context"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/silence"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/overdue"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/silence"
 )
 
 // holdIfInDoubt waits while the reserved backend is in doubt. It returns the backend to dial, which may be another

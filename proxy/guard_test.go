@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/proxy/guard"
+	"github.com/edgeproxy/edgeproxy/proxy/access"
 )
 
 // expectRefused connects and expects a reset, possibly before connect returns.
@@ -28,7 +28,7 @@ func expectRefused(t *testing.T, r *relay) {
 func caseAccessLists(t *testing.T, start starter) {
 	b := newBackend(t, echo)
 	set := trusting.Settings
-	set.Guard = guard.Rules{Deny: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}
+	set.Guard = access.Limits{Deny: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}
 	r := start(t, setup{Config: Config{Settings: set}, targets: b.targets()})
 	refused := dial(t, r.addr)
 	send(t, refused, "PROXY TCP4 203.0.113.7 192.0.2.1 4000 80\r\nping")
@@ -44,17 +44,17 @@ func caseAccessLists(t *testing.T, start starter) {
 	}
 
 	// A changed list applies to new connections, not to open ones.
-	r.Configure(Settings{Guard: guard.Rules{Deny: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}}})
+	r.Configure(Settings{Guard: access.Limits{Deny: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}}})
 	expectRefused(t, r)
 	roundTrip(t, served)
-	r.Configure(Settings{Guard: guard.Rules{Allow: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}}})
+	r.Configure(Settings{Guard: access.Limits{Allow: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}}})
 	roundTrip(t, dial(t, r.addr))
 }
 
 func caseClientConnections(t *testing.T, start starter) {
 	const most = 3
 	b := newBackend(t, echo)
-	r := start(t, setup{Config: Config{Settings: Settings{Guard: guard.Rules{Connections: most}}}, targets: b.targets()})
+	r := start(t, setup{Config: Config{Settings: Settings{Guard: access.Limits{Connections: most}}}, targets: b.targets()})
 	var served []*net.TCPConn
 	for range most {
 		c := dial(t, r.addr)
@@ -74,11 +74,11 @@ func caseClientConnections(t *testing.T, start starter) {
 func caseClientRate(t *testing.T, start starter) {
 	const burst = 2
 	b := newBackend(t, echo)
-	r := start(t, setup{Config: Config{Settings: Settings{Guard: guard.Rules{Rate: 0.0001}}}, targets: b.targets()})
+	r := start(t, setup{Config: Config{Settings: Settings{Guard: access.Limits{Rate: 0.0001}}}, targets: b.targets()})
 	roundTrip(t, dial(t, r.addr))
 	expectRefused(t, r)
 	r.expectEnd(t, 1, endTooFast)
-	r.Configure(Settings{Guard: guard.Rules{Rate: burst, IPv4Bits: 8}}) // IPv4Bits makes this another client, whose bucket is full
+	r.Configure(Settings{Guard: access.Limits{Rate: burst, IPv4Bits: 8}}) // IPv4Bits makes this another client, whose bucket is full
 	for range burst {
 		roundTrip(t, dial(t, r.addr))
 	}

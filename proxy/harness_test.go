@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
@@ -144,7 +144,7 @@ func start(t testing.TB, impl func(Config, *route.Router, Geo, zerolog.Logger) r
 
 func listen(t testing.TB) *net.TCPListener {
 	t.Helper()
-	ln, err := Listen(context.Background(), testhost.New()+":0")
+	ln, err := Listen(context.Background(), testkit.NewHost()+":0")
 	if err != nil {
 		t.Fatal(err)
 	}

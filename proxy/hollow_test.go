@@ -8,11 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/dialer"
-	"github.com/edgeproxy/edgeproxy/internal/dialer/dialertest"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
+	"github.com/edgeproxy/edgeproxy/proxy/dialer"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
 )
@@ -27,7 +26,7 @@ func TestWebServerThatRespondsIsNotHollow(t *testing.T) {
 		}
 	})
 	server := startSites(t, setup{targets: b.targets()}).server
-	backend := &backendlist.Of(server.router.Snapshot().Backends)[0]
+	backend := &meshtest.Backends(server.router.Snapshot().Backends)[0]
 	server.router.Update(&mesh.Snapshot{Services: []mesh.Service{site(backend.App)}}, time.Now())
 	if server.ClosesAtOnce(t.Context(), backend) {
 		t.Error("the backend counts as hollow")
@@ -45,7 +44,7 @@ func (l closingLine) Dial(context.Context, string, string) (net.Conn, error) {
 	if l.err != nil {
 		return nil, l.err
 	}
-	near, far := dialertest.Pipe()
+	near, far := testkit.Pipe()
 	time.AfterFunc(l.lifetime, func() { far.Close() })
 	return near, nil
 }
@@ -68,7 +67,7 @@ func TestRoundTripsDoNotMakeACloseSlow(t *testing.T) {
 		"reset behind a link":     {"us-1", closingLine{err: errors.New("dial tcp: connect: connection reset by peer")}, true, true},
 		"refused behind a link":   {"us-1", closingLine{err: errors.New("dial tcp: connect: connection refused")}, false, false},
 	} {
-		virtualtime.Test(t, func(t *testing.T) {
+		testkit.InVirtualTime(t, func(t *testing.T) {
 			server.dialer = &dialer.Dialer{TCP: c.line.Dial, Links: c.line}
 			if closes, quickly := server.ProbeSilently(t.Context(), &mesh.Backend{Through: c.through}); closes != c.closes || quickly != c.quickly {
 				t.Errorf("%s: closes %t, at once %t", name, closes, quickly)

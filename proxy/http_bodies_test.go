@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 )
 
 // scriptedBackend starts a backend of the app web that handles each connection itself.
@@ -221,7 +221,7 @@ func TestPHPGetsALongBodyIfItRespondsWithoutAskingForIt(t *testing.T) {
 	service.Buffer = true
 	r := startSites(t, setup{Config: Config{BufferDir: t.TempDir()}, targets: targets}, service)
 	snap := snapshot(t, targets)
-	backendlist.Edit(&snap.Backends, func(all []mesh.Backend) { all[0].Files, all[0].PHP = "/srv/site", "unix:/run/php.sock" })
+	meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) { all[0].Files, all[0].PHP = "/srv/site", "unix:/run/php.sock" })
 	r.router.Update(snap, time.Now())
 	r.browser(t, "HTTP/1.1").do(t, "PUT", "/", strings.NewReader(strings.Repeat("x", 100_000))).expect(t, 200, "got 100000")
 }

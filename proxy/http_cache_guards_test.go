@@ -5,23 +5,23 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/fileheader"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
+	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
 )
 
 func TestCachedIndexKeepsTheRestrictionOfItsFile(t *testing.T) {
 	for kind, php := range map[string]string{"html": "", "php": "unix:/run/php.sock"} {
 		t.Run(kind, func(t *testing.T) {
 			targets := []target{webBackend(t, "a", func(w http.ResponseWriter, r *http.Request) {
-				w.Header().Set(fileheader.Implied, "index."+kind)
+				w.Header().Set(httpmsg.FileImplied, "index."+kind)
 				publicPage(w, r)
 			})}
 			behindCDN := Config{Settings: Settings{Forwarders: loopback}}
 			r := startSites(t, setup{Config: behindCDN, quiet: true, targets: targets}, cachingService(t, "/*."+kind+" allow=192.0.2.1"))
 			t.Cleanup(func() { r.awaitBackground(t) })
 			withFiles := snapshot(t, targets)
-			backendlist.Edit(&withFiles.Backends, func(all []mesh.Backend) { all[0].Files, all[0].PHP = "/srv/site", php })
+			meshtest.EditBackends(&withFiles.Backends, func(all []mesh.Backend) { all[0].Files, all[0].PHP = "/srv/site", php })
 			r.router.Update(withFiles, time.Now())
 
 			b := r.browser(t, "HTTP/2.0")

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/requests"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/testcert"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
+	"github.com/edgeproxy/edgeproxy/proxy/requestlog"
 )
 
 // clientCA returns the setting for an authority, after a blank.
@@ -54,9 +54,9 @@ func (r deviceSite) device(t *testing.T, proto string, cert *tls.Certificate) br
 func (r deviceSite) expectLoggedCause(t *testing.T, a answer, want string) {
 	t.Helper()
 	_, id, _ := strings.Cut(strings.TrimSpace(a.text), "Request ID: ")
-	var found requests.Result
+	var found requestlog.Result
 	eventually(t, "the request is recorded", func() bool {
-		q, err := requests.ParseQuery(url.Values{"id": {id}}, time.Now())
+		q, err := requestlog.ParseQuery(url.Values{"id": {id}}, time.Now())
 		if err == nil {
 			found, err = r.server.RequestLog().Search(t.Context(), "eu", q)
 		}
@@ -68,17 +68,17 @@ func (r deviceSite) expectLoggedCause(t *testing.T, a answer, want string) {
 }
 
 func TestClientCertificateNamesTheUser(t *testing.T) {
-	ca, second := testcert.Authority(t, "Devices", nil), testcert.Authority(t, "Staff", nil)
+	ca, second := testkit.NewAuthority(t, "Devices", nil), testkit.NewAuthority(t, "Staff", nil)
 	hosts, mails := []string{"a.example", "b.example"}, []string{"ann@example.com"}
 	eachProto(t, func(t *testing.T, proto string) {
 		r := startDeviceSite(t, "/api"+clientCA(ca)+clientCA(second), "/api/admin user=root:HASH")
 		for want, cert := range map[string]*tls.Certificate{
-			"[pump-7]":          testcert.New(t, "pump-7", ca, x509.Certificate{DNSNames: hosts}),
-			"[meter-12]":        testcert.New(t, "meter-12", testcert.Authority(t, "Factory", ca), x509.Certificate{}),
-			"[Zoë {client}]":    testcert.New(t, "Zoë {client}", second, x509.Certificate{ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}),
-			"[a.example]":       testcert.New(t, "", ca, x509.Certificate{DNSNames: hosts, EmailAddresses: mails}),
-			"[ann@example.com]": testcert.New(t, "", ca, x509.Certificate{EmailAddresses: mails}),
-			"[]":                testcert.New(t, "", ca, x509.Certificate{}),
+			"[pump-7]":          testkit.NewCert(t, "pump-7", ca, x509.Certificate{DNSNames: hosts}),
+			"[meter-12]":        testkit.NewCert(t, "meter-12", testkit.NewAuthority(t, "Factory", ca), x509.Certificate{}),
+			"[Zoë {client}]":    testkit.NewCert(t, "Zoë {client}", second, x509.Certificate{ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}),
+			"[a.example]":       testkit.NewCert(t, "", ca, x509.Certificate{DNSNames: hosts, EmailAddresses: mails}),
+			"[ann@example.com]": testkit.NewCert(t, "", ca, x509.Certificate{EmailAddresses: mails}),
+			"[]":                testkit.NewCert(t, "", ca, x509.Certificate{}),
 		} {
 			b := r.device(t, proto, cert)
 			b.get(t, "/api", "X-User", "root").expect(t, 200, want)
@@ -90,36 +90,36 @@ func TestClientCertificateNamesTheUser(t *testing.T) {
 }
 
 func TestOwnCertificateAsAuthorityAdmitsOnlyItself(t *testing.T) {
-	ca, leaf := testcert.Authority(t, "Devices", nil), x509.Certificate{BasicConstraintsValid: true}
-	pinned := testcert.New(t, "pump-7", ca, leaf)
+	ca, leaf := testkit.NewAuthority(t, "Devices", nil), x509.Certificate{BasicConstraintsValid: true}
+	pinned := testkit.NewCert(t, "pump-7", ca, leaf)
 	eachProto(t, func(t *testing.T, proto string) {
 		r := startDeviceSite(t, "/api"+clientCA(pinned))
 		r.device(t, proto, pinned).get(t, "/api").expect(t, 200, "[pump-7]")
 		for _, issuer := range []*tls.Certificate{ca, pinned} {
-			r.device(t, proto, testcert.New(t, "pump-8", issuer, leaf)).get(t, "/api").expect(t, 403, "")
+			r.device(t, proto, testkit.NewCert(t, "pump-8", issuer, leaf)).get(t, "/api").expect(t, 403, "")
 		}
 	})
 }
 
 func TestRefusedClientCertificateHasItsCause(t *testing.T) {
 	var plain x509.Certificate
-	ca, staff := testcert.Authority(t, "Devices", nil), testcert.Authority(t, "Staff", nil)
-	withoutChain := testcert.New(t, "a", testcert.Authority(t, "Factory", ca), plain)
+	ca, staff := testkit.NewAuthority(t, "Devices", nil), testkit.NewAuthority(t, "Staff", nil)
+	withoutChain := testkit.NewCert(t, "a", testkit.NewAuthority(t, "Factory", ca), plain)
 	withoutChain.Certificate = withoutChain.Certificate[:1]
 	eachProto(t, func(t *testing.T, proto string) {
 		r := startDeviceSite(t, "/api"+clientCA(ca), "/api/health client_ca=off", "/staff"+clientCA(staff))
 		for cause, cert := range map[string]*tls.Certificate{
 			"has sent no certificate":         nil,
-			`from "a": the route lacks`:       testcert.New(t, "a", nil, plain),
-			`from "Staff": the route lacks`:   testcert.New(t, "a", staff, plain),
-			`from "Devices": the route lacks`: testcert.New(t, "a", testcert.Authority(t, "Devices", nil), plain),
-			`from "pump-7": the route lacks`:  testcert.New(t, "a", testcert.New(t, "pump-7", ca, plain), plain),
+			`from "a": the route lacks`:       testkit.NewCert(t, "a", nil, plain),
+			`from "Staff": the route lacks`:   testkit.NewCert(t, "a", staff, plain),
+			`from "Devices": the route lacks`: testkit.NewCert(t, "a", testkit.NewAuthority(t, "Devices", nil), plain),
+			`from "pump-7": the route lacks`:  testkit.NewCert(t, "a", testkit.NewCert(t, "pump-7", ca, plain), plain),
 			"did not send an intermediate":    withoutChain,
-			"is after 2001-":                  testcert.New(t, "a", ca, x509.Certificate{NotAfter: time.Unix(1e9, 0)}),
-			"is before":                       testcert.New(t, "a", ca, x509.Certificate{NotBefore: time.Now().Add(time.Hour)}),
-			"lacks clientAuth":                testcert.New(t, "a", ca, x509.Certificate{ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}),
-			"control character":               testcert.New(t, "a\nb", ca, plain),
-			"blank at an end":                 testcert.New(t, "root ", ca, plain),
+			"is after 2001-":                  testkit.NewCert(t, "a", ca, x509.Certificate{NotAfter: time.Unix(1e9, 0)}),
+			"is before":                       testkit.NewCert(t, "a", ca, x509.Certificate{NotBefore: time.Now().Add(time.Hour)}),
+			"lacks clientAuth":                testkit.NewCert(t, "a", ca, x509.Certificate{ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}),
+			"control character":               testkit.NewCert(t, "a\nb", ca, plain),
+			"blank at an end":                 testkit.NewCert(t, "root ", ca, plain),
 		} {
 			b := r.device(t, proto, cert)
 			b.get(t, "/api/health").expect(t, 200, "[]")
@@ -129,10 +129,10 @@ func TestRefusedClientCertificateHasItsCause(t *testing.T) {
 }
 
 func TestCertificateOfAForwarderAdmitsNoVisitor(t *testing.T) {
-	ca := testcert.Authority(t, "Devices", nil)
+	ca := testkit.NewAuthority(t, "Devices", nil)
 	eachProto(t, func(t *testing.T, proto string) {
 		r := startDeviceSite(t, "/api"+clientCA(ca))
-		b := r.device(t, proto, testcert.New(t, "cdn", ca, x509.Certificate{}))
+		b := r.device(t, proto, testkit.NewCert(t, "cdn", ca, x509.Certificate{}))
 		b.get(t, "/api").expect(t, 200, "[cdn]")
 		for _, visitor := range []string{"192.0.2.1", "unknown", "192.0.2.1, unix:", ""} {
 			r.expectLoggedCause(t, b.get(t, "/api", "X-Forwarded-For", visitor).expect(t, 403, ""), "trusted forwarder")
@@ -141,8 +141,8 @@ func TestCertificateOfAForwarderAdmitsNoVisitor(t *testing.T) {
 }
 
 func TestClientThatWasNotAskedMustConnectAgain(t *testing.T) {
-	ca := testcert.Authority(t, "Devices", nil)
-	cert := testcert.New(t, "pump-7", ca, x509.Certificate{})
+	ca := testkit.NewAuthority(t, "Devices", nil)
+	cert := testkit.NewCert(t, "pump-7", ca, x509.Certificate{})
 	eachProto(t, func(t *testing.T, proto string) {
 		r := startDeviceSite(t, "/api client_ca=off")
 		early, ofBlog := r.device(t, proto, cert), r.device(t, proto, cert)
@@ -164,33 +164,33 @@ func TestClientThatWasNotAskedMustConnectAgain(t *testing.T) {
 }
 
 func TestHandshakeNamesTheAuthorities(t *testing.T) {
-	ca := testcert.Authority(t, "Devices", nil)
+	ca := testkit.NewAuthority(t, "Devices", nil)
 	b := startDeviceSite(t, "/api"+clientCA(ca)).browser(t, "HTTP/2.0")
-	b.transport.TLSClientConfig.Certificates = []tls.Certificate{*testcert.Authority(t, "Other", nil), *testcert.New(t, "pump-7", ca, x509.Certificate{})}
+	b.transport.TLSClientConfig.Certificates = []tls.Certificate{*testkit.NewAuthority(t, "Other", nil), *testkit.NewCert(t, "pump-7", ca, x509.Certificate{})}
 	b.get(t, "/api").expect(t, 200, "[pump-7]")
 }
 
 func TestHandshakeNamesTheIssuerOfAListedCertificate(t *testing.T) {
-	issuer := testcert.Authority(t, "Devices", nil)
-	cert, unlisted := testcert.New(t, "pump-7", issuer, x509.Certificate{}), testcert.New(t, "pump-8", issuer, x509.Certificate{})
+	issuer := testkit.NewAuthority(t, "Devices", nil)
+	cert, unlisted := testkit.NewCert(t, "pump-7", issuer, x509.Certificate{}), testkit.NewCert(t, "pump-8", issuer, x509.Certificate{})
 	r := startDeviceSite(t, "/api"+clientCA(cert))
 	r.device(t, "HTTP/2.0", unlisted).get(t, "/api").expect(t, 403, "")
 	b := r.browser(t, "HTTP/2.0")
-	b.transport.TLSClientConfig.Certificates = []tls.Certificate{*testcert.Authority(t, "Other", nil), *cert}
+	b.transport.TLSClientConfig.Certificates = []tls.Certificate{*testkit.NewAuthority(t, "Other", nil), *cert}
 	b.get(t, "/api").expect(t, 200, "[pump-7]")
 }
 
 func TestPreflightWithAWrongCertificateOrHandshakeIsRefused(t *testing.T) {
-	r := startDeviceSite(t, "/api"+anyOrigin+clientCA(testcert.Authority(t, "Devices", nil)))
-	r.device(t, "HTTP/2.0", testcert.Authority(t, "Other", nil)).preflight(t, "/api").expect(t, 403, "")
+	r := startDeviceSite(t, "/api"+anyOrigin+clientCA(testkit.NewAuthority(t, "Devices", nil)))
+	r.device(t, "HTTP/2.0", testkit.NewAuthority(t, "Other", nil)).preflight(t, "/api").expect(t, 403, "")
 	ofBlog := r.device(t, "HTTP/2.0", nil)
 	ofBlog.transport.TLSClientConfig.ServerName = "blog.example"
 	ofBlog.preflight(t, "/api").expect(t, 421, "")
 }
 
 func TestReplacedAuthorityAppliesToConnectionsAndTickets(t *testing.T) {
-	old, next := testcert.Authority(t, "Old", nil), testcert.Authority(t, "Next", nil)
-	cert := testcert.New(t, "pump-7", old, x509.Certificate{})
+	old, next := testkit.NewAuthority(t, "Old", nil), testkit.NewAuthority(t, "Next", nil)
+	cert := testkit.NewCert(t, "pump-7", old, x509.Certificate{})
 	eachProto(t, func(t *testing.T, proto string) {
 		for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
 			r, tickets := startDeviceSite(t, "/a"+clientCA(old), "/b"+clientCA(next)), tls.NewLRUClientSessionCache(1)

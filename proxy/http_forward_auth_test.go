@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/fileheader"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
+	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
 )
 
 const ssoRoute = "/ forward_auth=sso/check?a=1 copy_headers=Remote-User,Remote-Groups"
@@ -231,7 +231,7 @@ type loginScript struct{}
 
 func (loginScript) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
-	if r.URL.Path == "/missing" || slices.Contains(r.Header[fileheader.Closed], fileheader.FrontScript) {
+	if r.URL.Path == "/missing" || slices.Contains(r.Header[httpmsg.FileClosed], httpmsg.FileFrontScript) {
 		w.WriteHeader(http.StatusNotFound)
 	}
 	sampleLoginServer(w, r)
@@ -247,7 +247,7 @@ func TestDirectoryIsALoginServerOnlyWithPHP(t *testing.T) {
 		cfg := Config{Directory: func(*mesh.Backend) http.RoundTripper { return loginScript{} }}
 		r := startSites(t, setup{Config: cfg, targets: targets}, withRoutes(t, site("web"), "/index.php forward_auth=sso"+c.path))
 		snap := snapshot(t, targets)
-		backendlist.Edit(&snap.Backends, func(all []mesh.Backend) { all[1].Files, all[1].PHP = "/srv/sso", c.php })
+		meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) { all[1].Files, all[1].PHP = "/srv/sso", c.php })
 		r.router.Update(snap, time.Now())
 		r.browser(t, "HTTP/2.0").get(t, "/index.php", asAnn...).expect(t, c.want, "")
 	}

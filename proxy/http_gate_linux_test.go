@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/backlog"
-	"github.com/edgeproxy/edgeproxy/internal/system/memtune"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/memtune"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
+	"github.com/edgeproxy/edgeproxy/proxy/backlog"
 )
 
 // oneWorker returns a backend that accepts and serves 20 requests a second.

@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
 )
 
 // writeLog has each write as one element.
@@ -18,7 +18,7 @@ func (l *writeLog) Write(b []byte) (int, error) {
 }
 
 func TestGathererJoinsOnlyWhatWasAnnounced(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testkit.InVirtualTime(t, func(t *testing.T) {
 		var sent writeLog
 		g := &gatherer{to: &sent}
 		write := func(announced int, pieces ...string) {

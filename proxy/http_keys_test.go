@@ -8,10 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/sticky"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 func TestHeaderOfALoginIsTheKey(t *testing.T) {
@@ -75,7 +74,7 @@ func TestRemovedUserHeaderIsNoKey(t *testing.T) {
 				t.Fatal(res, err)
 			}
 			res.Body.Close()
-			if bound := r.router.KeyBinding(route.Query{App: "web", Key: affinitykey.Hash("ann")}, time.Now()).Backend; (bound != "") != c.isKey {
+			if bound := r.router.KeyBinding(route.Query{App: "web", Key: mesh.Hash("ann")}, time.Now()).Backend; (bound != "") != c.isKey {
 				t.Errorf("the key of ann is bound to %q", bound)
 			}
 		})
@@ -110,7 +109,7 @@ func TestCacheSpreadsNoCookieOfAKey(t *testing.T) {
 			t.Errorf("the login of %s gets %v", name, h)
 		}
 	}
-	oldCookie := sticky.Name("web") + "=" + sticky.Token("web", "gone")
+	oldCookie := affinity.CookieName("web") + "=" + affinity.CookieToken("web", "gone")
 	withKey := "SID=ann; " + oldCookie // its miss comes first, because only a backend's response renews the cookie
 	for _, c := range []struct{ cookie, status string }{{withKey, "miss"}, {oldCookie, "stored"}, {withKey, "hit"}} {
 		if h := b.get(t, "/", "Cookie", c.cookie).header; h["Set-Cookie"] != nil || !strings.Contains(h.Get("Cache-Status"), c.status) {

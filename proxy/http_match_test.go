@@ -7,10 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/match"
-	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/match"
 	"github.com/edgeproxy/edgeproxy/proxy/access"
+	"github.com/edgeproxy/edgeproxy/proxy/outcome"
 )
 
 var asTester = []string{"X-Canary", "1"}

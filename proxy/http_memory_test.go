@@ -5,7 +5,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/internal/system/memtune"
+	"github.com/edgeproxy/edgeproxy/internal/memtune"
 )
 
 func TestLongQueueGivesWayWhenMemoryIsShort(t *testing.T) {

@@ -5,9 +5,9 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/edgeproxy/edgeproxy/internal/sni"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/web"
-	"github.com/edgeproxy/edgeproxy/proxy/sni"
 )
 
 // Handler answers at the port for plain HTTP. It must be safe for concurrent use.

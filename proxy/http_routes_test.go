@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	routetext "github.com/edgeproxy/edgeproxy/internal/routes"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/httproute"
+	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 	"github.com/edgeproxy/edgeproxy/proxy/access"
 	"golang.org/x/crypto/bcrypt"
 )
@@ -24,7 +24,7 @@ import (
 func withRoutes(t *testing.T, service mesh.Service, lines ...string) mesh.Service {
 	hash, err := bcrypt.GenerateFromPassword([]byte("secret"), bcrypt.MinCost)
 	if err == nil {
-		service.Routes, err = routetext.Parse(strings.ReplaceAll(strings.Join(lines, "\n"), "HASH", string(hash)))
+		service.Routes, err = httproute.Parse(strings.ReplaceAll(strings.Join(lines, "\n"), "HASH", string(hash)))
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -84,7 +84,7 @@ func TestStrippedPathOfADirectoryGetsItsSlash(t *testing.T) {
 			webBackend(t, "c", saying("app")).of("api")}},
 			withRoutes(t, site("web"), "/ to=docs strip", "/v1/docs to=docs strip", "=/about to=docs strip", "/empty to=empty strip", "/api to=api strip"))
 		snap := *r.router.Snapshot()
-		backendlist.Edit(&snap.Backends, func(all []mesh.Backend) { all[0].Files, all[1].Files = "/srv/docs", "/srv/empty" })
+		meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) { all[0].Files, all[1].Files = "/srv/docs", "/srv/empty" })
 		r.router.Update(&snap, time.Now())
 		b := r.browser(t, proto)
 		for path, want := range map[string]string{

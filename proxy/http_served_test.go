@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/fileheader"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
+	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
 )
 
 // servedFile is a directory that has one file, and sends it for another path.
@@ -25,7 +25,7 @@ func (f servedFile) RoundTrip(r *http.Request) (*http.Response, error) {
 	case f.isFallback && r.URL.Path != f.name:
 		w.WriteHeader(http.StatusNotFound)
 	case f.implied != "":
-		w.Header().Set(fileheader.Implied, f.implied)
+		w.Header().Set(httpmsg.FileImplied, f.implied)
 	case f.name == f.path+".html":
 		w.Header().Set("Content-Location", f.name)
 	}
@@ -43,9 +43,9 @@ func (f servedFile) start(t *testing.T, route string, caches bool) browser {
 	r := startSites(t, setup{Config: cfg, quiet: true, targets: targets}, service)
 	t.Cleanup(func() { r.awaitBackground(t) })
 	snap := snapshot(t, targets)
-	backendlist.Edit(&snap.Backends, func(all []mesh.Backend) { all[0].Files, all[0].SPA = "/srv/site", f.isFallback })
+	meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) { all[0].Files, all[0].SPA = "/srv/site", f.isFallback })
 	if f.implied != "" {
-		backendlist.Edit(&snap.Backends, func(all []mesh.Backend) { all[0].PHP = "unix:/run/php.sock" })
+		meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) { all[0].PHP = "unix:/run/php.sock" })
 	}
 	r.router.Update(snap, time.Now())
 	return r.browser(t, "HTTP/2.0")
@@ -62,9 +62,9 @@ func TestRouteOfAFileAppliesAtEachPathThatServesIt(t *testing.T) {
 		"index":            {servedFile{name: "/a/index.html", path: "/a/"}, refusals},
 		"NAME.html":        {servedFile{name: "/a.html", path: "/a"}, refusals},
 		"fallback page":    {servedFile{name: "/index.html", path: "/a", isFallback: true}, refusals},
-		"index with PHP":   {servedFile{name: "/a/index.html", path: "/a/", implied: fileheader.IndexPage}, refusals},
-		"index script":     {servedFile{name: "/a/index.php", path: "/a/", implied: fileheader.IndexScript}, refusals},
-		"front controller": {servedFile{name: "/index.php", path: "/a", implied: fileheader.FrontScript}, [4]int{403, 403, 200, 200}},
+		"index with PHP":   {servedFile{name: "/a/index.html", path: "/a/", implied: httpmsg.FileIndexPage}, refusals},
+		"index script":     {servedFile{name: "/a/index.php", path: "/a/", implied: httpmsg.FileIndexScript}, refusals},
+		"front controller": {servedFile{name: "/index.php", path: "/a", implied: httpmsg.FileFrontScript}, [4]int{403, 403, 200, 200}},
 	} {
 		for i, restriction := range restrictions {
 			for _, caches := range []bool{false, true} {

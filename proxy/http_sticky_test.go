@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/sticky"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 // stickyBackend responds with its id and the cookies that it has got. Its path /public is for shared caches,
@@ -25,7 +25,9 @@ func stickyBackend(t *testing.T, id string) target {
 	})
 }
 
-func cookieFor(backend string) string { return sticky.Name("web") + "=" + sticky.Token("web", backend) }
+func cookieFor(backend string) string {
+	return affinity.CookieName("web") + "=" + affinity.CookieToken("web", backend)
+}
 
 // expectCookie checks that a response sets the cookie for a backend and is private, or does neither if backend is "".
 func (a answer) expectCookie(t *testing.T, backend string) answer {
@@ -52,7 +54,7 @@ func TestCookieGoesBeforeTheRegionButNotBeforeAFailure(t *testing.T) {
 		b.get(t, "/closed", "Cookie", cookieFor("far")).expect(t, 403, "").expectCookie(t, "")
 		for _, lost := range []string{"dead", "removed"} {
 			lines := b.get(t, "/", "Cookie", cookieFor(lost)).expect(t, 200, "near[]").expectCookie(t, "near").header["Set-Cookie"]
-			if len(lines) != 2 || !strings.Contains(lines[1], sticky.Token("web", lost)) {
+			if len(lines) != 2 || !strings.Contains(lines[1], affinity.CookieToken("web", lost)) {
 				t.Errorf("no cookie remembers the backend %s: %q", lost, lines)
 			}
 		}

@@ -15,7 +15,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/access"
-	"github.com/edgeproxy/edgeproxy/proxy/guard"
 	proxyproto "github.com/pires/go-proxyproto"
 	"golang.org/x/net/http2/hpack"
 )
@@ -148,7 +147,7 @@ func TestCloudflareWorkerIsAClientUnlessItIsListedByItself(t *testing.T) {
 
 func TestRulesAndLimitsApplyBehindAForwarder(t *testing.T) {
 	allowed := []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
-	settings := Settings{Forwarders: loopback, Guard: guard.Rules{Allow: allowed, Connections: 1, IPv4Bits: 32}}
+	settings := Settings{Forwarders: loopback, Guard: access.Limits{Allow: allowed, Connections: 1, IPv4Bits: 32}}
 	h := newHolder(t)
 	r := startSites(t, setup{Config: Config{Settings: settings}, targets: []target{h.backend("a")}}, site("web"))
 	r.server.SetAccess(access.New([]mesh.ClientRule{
@@ -218,7 +217,7 @@ func TestPlainPortServesOnlyServicesThatSaySo(t *testing.T) {
 	r.Configure(Settings{Forwarders: loopback})
 	get("/", "shop.example").expect(t, 200, "shop") // a redirect would loop, since the client has used HTTPS
 
-	r.Configure(Settings{Guard: guard.Rules{Deny: loopback}})
+	r.Configure(Settings{Guard: access.Limits{Deny: loopback}})
 	get("/.well-known/acme-challenge/open", "web.example").expect(t, 200, "the proof")
 	get("/", "web.example").expect(t, 403, "")
 }

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/system/memtune"
+	"github.com/edgeproxy/edgeproxy/internal/memtune"
 )
 
 // LimitMemory sizes the cache and the buffers, and refuses the clients that the plan has no room for.

@@ -3,7 +3,7 @@ package proxy
 import (
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/internal/system/memtune"
+	"github.com/edgeproxy/edgeproxy/internal/memtune"
 )
 
 func TestMemoryPlanRefusesConnectionsAndThenRequests(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"time"
 	"weak"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // expectSnapshotCollected gives the router a copy of its snapshot, and waits until the old one is collected.

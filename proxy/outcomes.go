@@ -11,12 +11,12 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/dialer"
-	"github.com/edgeproxy/edgeproxy/internal/outcome"
-	"github.com/edgeproxy/edgeproxy/internal/outlier"
-	"github.com/edgeproxy/edgeproxy/internal/retry"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/dialer"
+	"github.com/edgeproxy/edgeproxy/proxy/outcome"
+	"github.com/edgeproxy/edgeproxy/proxy/retry"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/outlier"
 )
 
 // Outcomes returns how many clients of each app were served, and how many were not. The app of

@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/dialer"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
+	"github.com/edgeproxy/edgeproxy/proxy/dialer"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
 	"golang.org/x/sys/unix"
@@ -126,7 +126,7 @@ func TestPickedOnce(t *testing.T) {
 		targets := []target{{id: "far", addr: b.addr}}
 		r := start(t, impl.make, setup{Config: Config{Tunnels: tunnelTo{b.addr}}, targets: targets})
 		snap := snapshot(t, targets)
-		backendlist.Edit(&snap.Backends, func(all []mesh.Backend) { all[0].At, all[0].Through = "other", "other" })
+		meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) { all[0].At, all[0].Through = "other", "other" })
 		r.router.Update(snap, time.Now())
 		for range clients {
 			c, err := net.Dial("tcp", r.addr.String())

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/proxy/reactor"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/reactor"
 	"golang.org/x/sys/unix"
 )
 

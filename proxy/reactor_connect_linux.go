@@ -4,8 +4,8 @@ import (
 	"os"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/proxy/internal/reactor"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
-	"github.com/edgeproxy/edgeproxy/proxy/reactor"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"golang.org/x/sys/unix"
 )

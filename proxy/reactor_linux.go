@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 	"golang.org/x/sys/unix"
 )
 
@@ -189,7 +189,7 @@ func (g *group) files(ln *net.TCPListener) ([]*os.File, error) {
 // waitForEnd returns when the context ends or the port is closed. It returns true if
 // another goroutine has closed the listener.
 func (g *group) waitForEnd(ctx context.Context, ln *net.TCPListener) (broke bool) {
-	ticker := ticks.NewTicker(time.Second)
+	ticker := loops.NewTicker(time.Second)
 	defer ticker.Stop()
 	for {
 		select {

@@ -7,9 +7,9 @@ import (
 	"os"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/system/memtune"
+	"github.com/edgeproxy/edgeproxy/internal/memtune"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/proxy/reactor"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/reactor"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"golang.org/x/sys/unix"
 )

@@ -1,9 +1,8 @@
 package proxy
 
 import (
+	"github.com/edgeproxy/edgeproxy/proxy/internal/reactor"
 	"golang.org/x/sys/unix"
-
-	"github.com/edgeproxy/edgeproxy/proxy/reactor"
 )
 
 // holdEnd delays passing the client's end on to the backend if the backend may have refused the

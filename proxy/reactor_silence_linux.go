@@ -3,9 +3,9 @@ package proxy
 import (
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/silence"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/overdue"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/silence"
 	"golang.org/x/sys/unix"
 )
 

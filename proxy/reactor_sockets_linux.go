@@ -7,8 +7,8 @@ import (
 	"syscall"
 	"unsafe"
 
-	"github.com/edgeproxy/edgeproxy/internal/system/rawio"
-	"github.com/edgeproxy/edgeproxy/proxy/reactor"
+	"github.com/edgeproxy/edgeproxy/internal/sys"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/reactor"
 	"golang.org/x/sys/unix"
 )
 
@@ -36,7 +36,7 @@ func outcomeOf(n uintptr, errno syscall.Errno) (int, reactor.Outcome) {
 }
 
 func (s *sockets) Read(fd int32, b []byte) (int, reactor.Outcome) {
-	n, err := rawio.Read(int(fd), b)
+	n, err := sys.RawRead(int(fd), b)
 	if n == 0 && err == nil {
 		return 0, reactor.End
 	}
@@ -46,7 +46,7 @@ func (s *sockets) Read(fd int32, b []byte) (int, reactor.Outcome) {
 
 func (s *sockets) Write(fd int32, b []byte) (int, reactor.Outcome) {
 	s.beforeWrite(fd)
-	n, err := rawio.Write(int(fd), b)
+	n, err := sys.RawWrite(int(fd), b)
 	errno, _ := err.(syscall.Errno)
 	if errno == 0 && n < len(b) || errno == unix.EAGAIN {
 		s.watchWritable(fd)

@@ -7,7 +7,7 @@ import (
 	"time"
 	"unsafe"
 
-	"github.com/edgeproxy/edgeproxy/proxy/reactor"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/reactor"
 	"golang.org/x/sys/unix"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
 )
 
 // restartable is a server that can be ended and started again at its address.
@@ -37,7 +37,7 @@ func (s *restartable) start(t testing.TB) {
 }
 
 func (s *restartable) stop() {
-	testhost.StopListening(s.ln)
+	testkit.StopListening(s.ln)
 	s.work.Wait()
 }
 
@@ -45,7 +45,7 @@ func (s *restartable) stop() {
 // its port while it is down.
 func newRestartable(t testing.TB) *restartable {
 	t.Helper()
-	s := &restartable{addr: netip.MustParseAddrPort(testhost.New() + ":0")}
+	s := &restartable{addr: netip.MustParseAddrPort(testkit.NewHost() + ":0")}
 	s.start(t)
 	t.Cleanup(s.stop)
 	return s

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // slowFlow is a writer that sends as much as it can and a reader of 1 kB/s.

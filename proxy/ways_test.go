@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
-	"github.com/edgeproxy/edgeproxy/internal/ways"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 	"pgregory.net/rapid"
 )
 
@@ -86,13 +86,13 @@ func TestRequestsGetWhatWaysSays(t *testing.T) {
 // checkWay compares the answer to a request with its way, and returns the kind of result.
 func checkWay(t *testing.T, r webRelay, site *mesh.Service, host, path string) (kind string) {
 	snap := r.router.Snapshot()
-	way, decision := ways.Find(snap, site, host, path)
+	way, decision := dispatch.Find(snap, site, host, path)
 	app, served := way.Serving(func(app string) bool { _, ok := snap.Backend(app); return ok })
-	options, got := ways.Options(site, way.Target), sendRaw(t, r.addr, "GET "+path+" HTTP/1.1\nHost: "+host+"\nAccept-Encoding: gzip\n\n")
+	options, got := dispatch.Options(site, way.Target), sendRaw(t, r.addr, "GET "+path+" HTTP/1.1\nHost: "+host+"\nAccept-Encoding: gzip\n\n")
 	by, isHTTP := got.header.Get("App"), site.HTTP != ""
 	var ok bool
 	switch {
-	case ways.Maintenance(snap, site, way.Target) != nil:
+	case dispatch.Maintenance(snap, site, way.Target) != nil:
 		kind, ok = "maintenance", got.status == 503 && strings.Contains(got.text, cmp.Or(options.ErrorPage, "maintenance"))
 	case decision.Status != 0:
 		kind, ok = "status", got.status == decision.Status
@@ -101,7 +101,7 @@ func checkWay(t *testing.T, r webRelay, site *mesh.Service, host, path string) (
 		ok = !isHTTP && got.status == 0 || isHTTP && got.status == 503 && strings.Contains(got.text, options.ErrorPage)
 	default:
 		kind = fmt.Sprint("served, fallback=", app.IsFallback)
-		ok = slices.Contains(way.Open(), by) && slices.Contains(ways.Reached(snap, site), by) &&
+		ok = slices.Contains(way.Open(), by) && slices.Contains(dispatch.Reached(snap, site), by) &&
 			slices.Contains(way.Regular(), by) != app.IsFallback &&
 			(got.header.Get("Content-Encoding") == "gzip") == (isHTTP && options.Compress) &&
 			(got.header.Get("Cache-Status") != "") == (isHTTP && options.Cache) &&
@@ -136,7 +136,7 @@ func TestHostsReachWhatWaysSays(t *testing.T) {
 		}
 		host := some("a.test", "b.test", "c.test", "x.a.test", "y.a.test", "other")[0]
 		check := func(addr string, got answer) {
-			want := ways.NewListeners(all).Find(addr, host).Service
+			want := dispatch.NewListeners(all).Find(addr, host).Service
 			if app, served := strings.CutPrefix(got.text, "app "); served != (want != nil) || served && app != want.App {
 				rt.Fatalf("%s at %s: got %q, want %+v", host, addr, got.text, want)
 			}
@@ -147,6 +147,6 @@ func TestHostsReachWhatWaysSays(t *testing.T) {
 			check(addr, b.get(t, "/", "Host", host))
 		}
 		r.server.SetHandler(r.port, redirector{}, all...)
-		check(ways.PlainAddr, sendRaw(t, r.addr, "GET / HTTP/1.1\nHost: "+host+"\n\n"))
+		check(dispatch.PlainAddr, sendRaw(t, r.addr, "GET / HTTP/1.1\nHost: "+host+"\n\n"))
 	})
 }

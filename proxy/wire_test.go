@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"golang.org/x/sys/unix"
 )
 
@@ -34,7 +34,7 @@ type backend struct {
 // nil, the case gets the connections from next.
 func newBackend(t testing.TB, handle func(*net.TCPConn)) *backend {
 	t.Helper()
-	ln, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.ParseIP(testhost.New())})
+	ln, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.ParseIP(testkit.NewHost())})
 	if err != nil {
 		t.Fatal(err)
 	}

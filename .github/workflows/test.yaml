@@ -27,9 +27,9 @@ jobs:
       - name: vet, gofmt, staticcheck, go mod tidy
         run: .ci/check
       - name: go test ./..., with the slow tests of packages
-        run: go run ./internal/testaids/runtests -tags=slow -count=1 -run=. ./...
+        run: go run ./internal/testkit/runtests -tags=slow -count=1 -run=. ./...
       - name: the slow tests of whole POPs
-        run: EDGEPROXY_TEST=local go run ./internal/testaids/runtests -tags=slow -count=1 -short -p=16 -timeout=40m ./cluster-tests/...
+        run: EDGEPROXY_TEST=local go run ./internal/testkit/runtests -tags=slow -count=1 -short -p=16 -timeout=40m ./cluster-tests/...
 
   race:
     runs-on: ubuntu-24.04
@@ -41,7 +41,7 @@ jobs:
           fetch-depth: 0 # tests build the previous release
       - uses: ./.github/actions/setup-go
       - name: the race detector for packages
-        run: go run ./internal/testaids/runtests -count=1 -race -run=. -timeout=30m $(go list ./... | grep -v /cluster-tests)
+        run: go run ./internal/testkit/runtests -count=1 -race -run=. -timeout=30m $(go list ./... | grep -v /cluster-tests)
 
   vulnerabilities:
     runs-on: ubuntu-24.04

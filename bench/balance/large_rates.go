@@ -7,20 +7,21 @@ import (
 	"slices"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/gossip/overlay"
-	"github.com/edgeproxy/edgeproxy/internal/ratelimit"
+	"github.com/edgeproxy/edgeproxy/gossip/fanout"
+	"github.com/edgeproxy/edgeproxy/mesh/httproute"
+	"github.com/edgeproxy/edgeproxy/proxy/ratelimit"
 )
 
 const (
 	rateCase  = "rates"
 	banTarget = 2 * time.Second
-	// The pauses of package limits. Each POP always waits the whole one, as a busy POP does at worst.
+	// The pauses of meshwide.RateLimits. Each POP always waits the whole one, as a busy POP does at worst.
 	newsInterval, relayInterval = 250 * time.Millisecond, 50 * time.Millisecond
 )
 
-var simulatedLimit = ratelimit.Limit{Route: "/", Requests: 20, Period: time.Hour, Ban: time.Hour}
+var simulatedLimit = httproute.RateLimit{Route: "/", Requests: 20, Period: time.Hour, Ban: time.Hour}
 
-// rateMesh has the tables of all POPs, and passes reports as package limits does. POPs have streams only with their
+// rateMesh has the tables of all POPs, and passes reports as meshwide.RateLimits does. POPs have streams only with their
 // neighbours; a real POP also has some that were opened on demand.
 type rateMesh struct {
 	clock
@@ -54,18 +55,18 @@ func newRateMesh(pops int) *rateMesh {
 
 // neighbours returns the POPs that one POP dials.
 func (m *rateMesh) neighbours(self int) (chosen []int) {
-	var peers []overlay.Peer
+	var peers []fanout.Peer
 	var all []int
 	indexes := map[string]int{}
 	for i := range m.links {
 		if indexes[popName(i)] = i; i != self {
-			peers, all = append(peers, overlay.Peer{Node: popName(i), RTT: 2 * m.network.delay(self, i)}), append(all, i)
+			peers, all = append(peers, fanout.Peer{Node: popName(i), RTT: 2 * m.network.delay(self, i)}), append(all, i)
 		}
 	}
 	if !m.network.isLarge {
 		return all
 	}
-	for _, name := range overlay.Choose(popName(self), peers) {
+	for _, name := range fanout.Choose(popName(self), peers) {
 		chosen = append(chosen, indexes[name])
 	}
 	return chosen
@@ -86,7 +87,7 @@ func (m *rateMesh) step() {
 
 func (m *rateMesh) send(from int, reports []ratelimit.Report) {
 	for _, r := range reports {
-		known := map[ratelimit.SiteLimit]bool{{Limit: simulatedLimit}: true}
+		known := map[ratelimit.SiteLimit]bool{{RateLimit: simulatedLimit}: true}
 		receivers := m.links[from]
 		if r.Counter != "" {
 			receivers = []int{popIndex(r.Counter)}
@@ -100,7 +101,7 @@ func (m *rateMesh) send(from int, reports []ratelimit.Report) {
 
 func (m *rateMesh) admits(pop int, noBan bool) bool {
 	r := ratelimit.Request{Client: netip.MustParseAddr("192.0.2.1"), NoBan: noBan}
-	return m.tables[pop].Take(r, []ratelimit.Limit{simulatedLimit}, m.now) == 0
+	return m.tables[pop].Take(r, []httproute.RateLimit{simulatedLimit}, m.now) == 0
 }
 
 // roam returns how many times the limit a client gets that goes to random POPs.

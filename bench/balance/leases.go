@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/leases"
+	"github.com/edgeproxy/edgeproxy/proxy/route/leases"
 )
 
 // leaseLoop is the state of one POP's exchange of leases.

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/proxy/route"
-	"github.com/edgeproxy/edgeproxy/proxy/route/rights"
+	"github.com/edgeproxy/edgeproxy/proxy/route/escrow"
 )
 
 const (
@@ -16,7 +16,7 @@ const (
 
 // rightsState is the state of a POP for strict limits.
 type rightsState struct {
-	rights *rights.Rights
+	rights *escrow.Rights
 	queue  []*client // clients that wait for a right
 	asks   bool      // see awaitRight
 }
@@ -34,7 +34,7 @@ type client struct {
 
 func (w *world) startRights(p *pop) {
 	first := p.strict == nil
-	p.strict = &rightsState{rights: rights.New(p.name, p.incarnation)}
+	p.strict = &rightsState{rights: escrow.New(p.name, p.incarnation)}
 	if first {
 		w.after(time.Duration(w.rng.Float64()*float64(checkInterval)), func() { w.updateRights(p) })
 	}
@@ -52,8 +52,8 @@ func (w *world) updateRights(p *pop) {
 				alive[o.name] = o.incarnation
 			}
 		}
-		p.strict.rights.SetMesh(rights.Mesh{Roster: roster, Alive: alive, Met: true})
-		var demands []rights.Demand
+		p.strict.rights.SetMesh(escrow.Mesh{Roster: roster, Alive: alive, Met: true})
+		var demands []escrow.Demand
 		for _, n := range p.router.Needs(w.now) {
 			demands = append(demands, p.demand(n))
 		}
@@ -62,8 +62,8 @@ func (w *world) updateRights(p *pop) {
 	w.after(checkInterval, func() { w.updateRights(p) })
 }
 
-func (p *pop) demand(n route.Need) rights.Demand {
-	d := rights.Demand{Backend: n.Backend, Limit: n.Limit, Spare: n.Spare, Places: n.Slot.Rights()}
+func (p *pop) demand(n route.Need) escrow.Demand {
+	d := escrow.Demand{Backend: n.Backend, Limit: n.Limit, Spare: n.Spare, Places: n.Slot.Rights()}
 	d.Waiting, d.Urgent = p.countWaiting(n.Backend)
 	return d
 }
@@ -78,7 +78,7 @@ func (p *pop) countWaiting(backend string) (n int64, urgent bool) {
 	return n, urgent
 }
 
-func (w *world) sendMessages(p *pop, out []rights.Message) {
+func (w *world) sendMessages(p *pop, out []escrow.Message) {
 	for _, m := range out {
 		i := slices.IndexFunc(w.pops, func(o *pop) bool { return o.name == m.To })
 		to, life := w.pops[i], w.pops[i].incarnation

@@ -15,8 +15,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/bench/internal/figures"
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/crdt/crdttest"
+	"github.com/edgeproxy/edgeproxy/crdt/retirement"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
-	"github.com/edgeproxy/edgeproxy/internal/retirement"
 )
 
 // listLength is the number of ended POPs that one retirement has.

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/bench/internal/figures"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 func TestMain(m *testing.M) {

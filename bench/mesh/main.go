@@ -1,6 +1,6 @@
 // Command mesh simulates how records spread in large meshes, and compares the
 // results with targets. It runs in virtual time, with the code of packages crdt
-// and gossip/overlay, on a network with the latencies between 19 metros.
+// and gossip/fanout, on a network with the latencies between 19 metros.
 //
 //	go run ./bench/mesh                  # every scenario
 //	go run ./bench/mesh --only 100 --seed 2

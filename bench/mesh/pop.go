@@ -5,7 +5,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/crdt/crdttest"
-	"github.com/edgeproxy/edgeproxy/gossip/overlay"
+	"github.com/edgeproxy/edgeproxy/gossip/fanout"
 )
 
 // The intervals are those of package gossip.
@@ -45,7 +45,7 @@ type message struct {
 // head is an origin and the number of its latest known write or heartbeat.
 type head struct{ origin, seq uint32 }
 
-// pop is one POP, with a replica and the broadcast trees of gossip/overlay.
+// pop is one POP, with a replica and the broadcast trees of gossip/fanout.
 type pop struct {
 	w       *world
 	index   uint32
@@ -58,7 +58,7 @@ type pop struct {
 	replica           *crdttest.Replica
 	writes            int
 	heads             []uint32 // the replica's, by origin
-	trees             *overlay.Trees
+	trees             *fanout.Trees
 	links             map[string]*link
 	heartbeats        []uint32
 	unannounced       map[uint32]bool // origins with heads that are not announced yet

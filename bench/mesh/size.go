@@ -6,7 +6,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/crdt/crdttest"
-	"github.com/edgeproxy/edgeproxy/gossip/overlay"
+	"github.com/edgeproxy/edgeproxy/gossip/fanout"
 )
 
 // frameOverhead is the size of a frame's headers in bytes: its own and TLS's (RFC
@@ -73,9 +73,9 @@ func recordMemory(rows, pops int) uint64 {
 		r.Apply(copied)
 	}
 	writers = nil
-	trees := overlay.NewTrees("gru-0")
+	trees := fanout.NewTrees("gru-0")
 	heads := []crdt.VersionVector{}
-	for _, peer := range names[1 : 1+overlay.Degree(pops)] {
+	for _, peer := range names[1 : 1+fanout.Degree(pops)] {
 		trees.Up(peer)
 		trees.Pruned(peer, names)
 		heads = append(heads, r.Heads(), r.Heads()) // the neighbour's, and what it knows of this POP's

@@ -9,7 +9,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/crdt/crdttest"
-	"github.com/edgeproxy/edgeproxy/gossip/overlay"
+	"github.com/edgeproxy/edgeproxy/gossip/fanout"
 )
 
 // world has all POPs, the network between them, and the measurements.
@@ -38,7 +38,7 @@ func newWorld(n int, seed uint64, loss float64) *world {
 		name := fmt.Sprintf("%s-%d", metros[i%len(metros)].code, i)
 		p := &pop{
 			w: w, index: uint32(i), name: name, metro: metros[i%len(metros)],
-			trees: overlay.NewTrees(name), links: map[string]*link{}, heads: make([]uint32, n), heartbeats: make([]uint32, n),
+			trees: fanout.NewTrees(name), links: map[string]*link{}, heads: make([]uint32, n), heartbeats: make([]uint32, n),
 			unannounced: map[uint32]bool{},
 		}
 		p.replica = crdttest.NewReplica(p.origin())
@@ -74,13 +74,13 @@ func (w *world) relink() {
 		if !p.up {
 			continue
 		}
-		peers := make([]overlay.Peer, 0, len(w.pops))
+		peers := make([]fanout.Peer, 0, len(w.pops))
 		for _, q := range w.pops {
 			if q != p && (q.up || q.heads[q.index] > 0) { // the others do not know a POP that has never been up
-				peers = append(peers, overlay.Peer{Node: q.name, RTT: 2 * oneWayLatency(p.metro, q.metro), Down: !w.canConnect(p, q)})
+				peers = append(peers, fanout.Peer{Node: q.name, RTT: 2 * oneWayLatency(p.metro, q.metro), Down: !w.canConnect(p, q)})
 			}
 		}
-		for _, name := range overlay.Choose(p.name, peers) {
+		for _, name := range fanout.Choose(p.name, peers) {
 			if q := w.byName[name]; w.canConnect(p, q) {
 				wanted[[2]*pop{w.pops[min(p.index, q.index)], w.pops[max(p.index, q.index)]}] = true
 			}

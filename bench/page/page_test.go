@@ -13,7 +13,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/bench/internal/child"
 	"github.com/edgeproxy/edgeproxy/bench/internal/hosts"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // TestOneRound checks that every target has every time, and that none beats the lines.

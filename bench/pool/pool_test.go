@@ -14,8 +14,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 func TestTargetsServeTheTrace(t *testing.T) {
@@ -66,7 +66,7 @@ func TestTraceFollowsItsSeedAndLoad(t *testing.T) {
 }
 
 func TestBusyBackendQueuesAndMarksARequest(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testkit.InVirtualTime(t, func(t *testing.T) {
 		b, start := newBackend(1), time.Now()
 		wasBusy := func() bool {
 			w := httptest.NewRecorder()

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // TestHeartbeatsThroughAnUpgrade: POPs write heartbeats only while one of 1.1 is there. A backend that sends them stays

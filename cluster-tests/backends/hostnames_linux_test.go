@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"github.com/miekg/dns"
 )
 
@@ -24,7 +24,7 @@ type oneNameDNS struct {
 }
 
 func startOneNameDNS(t *testing.T) *oneNameDNS {
-	s := &oneNameDNS{host: testhost.New()}
+	s := &oneNameDNS{host: testkit.NewHost()}
 	s.addr.Store("")
 	conn, err := net.ListenPacket("udp", s.host+":53")
 	if err != nil {
@@ -98,8 +98,8 @@ func TestBackendByHostName(t *testing.T) {
 	}
 	m.Start(t)
 	a, b := m.POPs[0], m.POPs[1]
-	first := harness.StartBackendOn(t, "first", "sa", testhost.New())
-	second := netip.AddrPortFrom(netip.MustParseAddr(testhost.New()), first.Port())
+	first := harness.StartBackendOn(t, "first", "sa", testkit.NewHost())
+	second := netip.AddrPortFrom(netip.MustParseAddr(testkit.NewHost()), first.Port())
 	harness.ServeBackend(t, "second", "sa", listenWhenFree(t, second.String()))
 	expectBackend := func(id string, pops ...*harness.POP) {
 		t.Helper()

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // TestSessionsInCookiesOutlastAllBindings kills the only POP. The browsers' affinity cookies then find their backend again.

@@ -14,8 +14,8 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // TestPrimaryMoves: sessions at the former address end, and a change that keeps the address ends none.
@@ -73,7 +73,7 @@ func TestPolicyPrimaryByName(t *testing.T) {
 				server.useFor(t, p)
 			}
 			m.Start(t)
-			hosts, port, checkPort := []string{testhost.New(), testhost.New()}, uint16(0), uint16(0)
+			hosts, port, checkPort := []string{testkit.NewHost(), testkit.NewHost()}, uint16(0), uint16(0)
 			var checks []*roleCheck
 			for i, host := range hosts {
 				ln, checkLn := listenAtPort(t, host, &port), listenAtPort(t, host, &checkPort)

@@ -10,7 +10,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 const allBackendIDs = "SELECT id FROM backends UNION ALL SELECT id FROM registrations UNION ALL SELECT id FROM backend_options"

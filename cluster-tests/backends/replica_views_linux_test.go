@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // TestOperatorSeesReplicas: lists show each replica, and the row's ID stands for all, also for one that has left DNS.
@@ -20,8 +20,8 @@ func TestOperatorSeesReplicas(t *testing.T) {
 	}
 	m.Start(t)
 	a, b := m.POPs[0], m.POPs[1]
-	first := harness.StartBackendOn(t, "first", "sa", testhost.New())
-	second := netip.AddrPortFrom(netip.MustParseAddr(testhost.New()), first.Port())
+	first := harness.StartBackendOn(t, "first", "sa", testkit.NewHost())
+	second := netip.AddrPortFrom(netip.MustParseAddr(testkit.NewHost()), first.Port())
 	harness.ServeBackend(t, "second", "sa", listenWhenFree(t, second.String()))
 	firstID, secondID := "db@"+first.Addr().String(), "db@"+second.Addr().String()
 	server.addr.Store(fmt.Sprint(first.Addr(), " ", second.Addr()))
@@ -35,7 +35,7 @@ func TestOperatorSeesReplicas(t *testing.T) {
 		t.Errorf("a replica in the API: %+v", replica)
 	}
 
-	dead := testhost.New()
+	dead := testkit.NewHost()
 	server.addr.Store(fmt.Sprint(second.Addr(), " ", dead))
 	waitForAll(t, m.POPs, func(p *harness.POP) error { return p.CheckConnections("db@"+dead, 0) })
 	harness.ExpectWords(t, b.MustRun(t, "client", "list", "--backend", "db"), firstID, secondID)

@@ -10,7 +10,7 @@ import (
 	"sync"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/mockbackend"
+	"github.com/edgeproxy/edgeproxy/internal/mockbackend"
 )
 
 const (

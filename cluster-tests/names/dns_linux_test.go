@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // TestDNSByGetaddrinfo: the C library resolves names through a POP that
@@ -20,7 +20,7 @@ import (
 func TestDNSByGetaddrinfo(t *testing.T) {
 	needs.Declare(t, needs.Root, needs.Debian("libc-bin"))
 	const allFamilies = "--no-addrconfig" // without it, a machine that has no IPv6 address asks for none
-	host := testhost.New()
+	host := testkit.NewHost()
 	p := harness.StartPOP(t, shopRows(), "EDGEPROXY_DNS_ADDR="+host+":53", harness.NoHealthChecks)
 	conf := filepath.Join(p.Dir, "resolv.conf")
 	if err := os.WriteFile(conf, []byte("nameserver "+host+"\nsearch internal\noptions timeout:5\n"), 0o644); err != nil {
@@ -73,7 +73,7 @@ func passSockets(t *testing.T, p *harness.POP, names string, sockets ...interfac
 // whatever the setting says.
 func TestDNSSocketActivation(t *testing.T) {
 	needs.Declare(t, needs.Time)
-	ln, conn := testhost.ListenTCPAndUDP(t)
+	ln, conn := testkit.ListenTCPAndUDP(t)
 	p := harness.NewPOP(t, harness.NoHealthChecks)
 	passSockets(t, p, "dns:dnsudp", ln, conn)
 	p.Seed(t, shopRows()...)

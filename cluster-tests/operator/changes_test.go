@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 var changesSteps = flag.Int("changes-steps", 300, "number of changes of TestChangesSayWhatClientsNotice")

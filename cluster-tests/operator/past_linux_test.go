@@ -11,8 +11,8 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"github.com/edgeproxy/edgeproxy/internal/requests"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
+	"github.com/edgeproxy/edgeproxy/proxy/requestlog"
 )
 
 func TestPastSurvivesAnUpgradeAndARestart(t *testing.T) {
@@ -38,9 +38,9 @@ func TestPastSurvivesAnUpgradeAndARestart(t *testing.T) {
 	}
 	s.Browse(t, 20)
 	p.MustRun(t, "backend", "drain", "web-1")
-	awaitOutage(requests.Ongoing)
+	awaitOutage(requestlog.Ongoing)
 	p.MustRun(t, "backend", "enable", "web-1")
-	awaitOutage(requests.Ended)
+	awaitOutage(requestlog.Ended)
 	harness.ExpectOutput(t, p, "requests --by path", "/products/:id")
 	harness.ExpectOutput(t, p, "requests --by path --json", "/products/7")
 	before, _ := harness.GetJSON[api.Requests](p, "requests?app=web&by=status")
@@ -64,26 +64,26 @@ func TestPastSurvivesAnUpgradeAndARestart(t *testing.T) {
 		}
 		return nil
 	})
-	awaitOutage(requests.Ended)
+	awaitOutage(requestlog.Ended)
 	harness.ExpectOutput(t, p, "status --since 24h --app web", "outage: web")
 }
 
 // inventMonth gives a POP that has not started 30 days of traffic, with an outage 50 hours ago.
 func inventMonth(p *harness.POP, countries ...string) {
-	l, random, outage := requests.NewLog(), rand.New(rand.NewPCG(1, 1)), time.Now().Add(-50*time.Hour)
+	l, random, outage := requestlog.NewLog(), rand.New(rand.NewPCG(1, 1)), time.Now().Add(-50*time.Hour)
 	l.Month.SetFile(p.DB + ".traffic")
 	for at := time.Now().Add(-31 * 24 * time.Hour); time.Since(at) > time.Hour; at = at.Add(time.Hour) {
 		load := (1.4 + math.Sin(float64(at.Hour())/24*2*math.Pi)) * (1 + random.Float64()/4)
 		for range int(200 * load) {
-			r := requests.Request{App: "web", Time: at, Status: []int{404, 304, 304, 200}[min(random.IntN(30), 3)], BytesOut: 30_000,
-				Country: countries[random.IntN(len(countries))], Took: requests.Millis((25 + 8*load) * math.Exp(random.NormFloat64()/2))}
+			r := requestlog.Request{App: "web", Time: at, Status: []int{404, 304, 304, 200}[min(random.IntN(30), 3)], BytesOut: 30_000,
+				Country: countries[random.IntN(len(countries))], Took: requestlog.Millis((25 + 8*load) * math.Exp(random.NormFloat64()/2))}
 			if r.Failed = at.Sub(outage).Abs() < time.Minute && random.IntN(3) == 0; r.Failed {
 				r.Status = 503
 			}
 			l.Add(&r)
 		}
 	}
-	l.Month.AddWarning(requests.PastWarning{Severity: api.Outage, Subject: "web", App: "web", State: requests.Ended,
+	l.Month.AddWarning(requestlog.PastWarning{Severity: api.Outage, Subject: "web", App: "web", State: requestlog.Ended,
 		Text: "web: no backend can serve: web-1", Began: outage, LastSeen: outage.Add(19 * time.Minute)})
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()

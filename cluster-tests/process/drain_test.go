@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // TestDrain: after SIGTERM open connections stay open, new ones are refused,
@@ -126,7 +126,7 @@ func testNobodyIsResetByADrain(t *testing.T, start popStarter) {
 	// If the port closes when a SYN arrives, the client sends it again a
 	// second later. By then no other program may have the port.
 	p := start(harness.NoAffinity, "EDGEPROXY_DRAIN_SECS=60", "EDGEPROXY_LOG_LEVEL=info",
-		harness.LongConnectTimeout, "EDGEPROXY_LISTEN_ADDR="+testhost.New()+":0")
+		harness.LongConnectTimeout, "EDGEPROXY_LISTEN_ADDR="+testkit.NewHost()+":0")
 	var all sync.WaitGroup
 	var mu sync.Mutex
 	served, lost := 0, []string{}

@@ -14,7 +14,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"github.com/edgeproxy/edgeproxy/internal/requests"
+	"github.com/edgeproxy/edgeproxy/proxy/requestlog"
 )
 
 // app is an HTTP service with --regional-queues and a port of its own, and the client that uses it.
@@ -106,7 +106,7 @@ func (a *app) ask(ctx context.Context, p *harness.POP, request string) reply {
 func (a *app) askFar(request string) reply { return a.ask(a.t.Context(), a.mesh.sender, request) }
 
 // record returns what the command requests says about the request of a reply.
-func (a *app) record(r reply) requests.Request {
+func (a *app) record(r reply) requestlog.Request {
 	a.t.Helper()
 	if r.header == nil {
 		a.t.Fatalf("no response: %s", r)
@@ -146,7 +146,7 @@ func (a *app) awaitHome(want bool) {
 }
 
 // expectGuest checks that a request was served as a guest, and returns its record.
-func (a *app) expectGuest(r reply) requests.Request {
+func (a *app) expectGuest(r reply) requestlog.Request {
 	a.t.Helper()
 	record := a.record(r)
 	if r.err != nil || record.Failed || record.Home == "" {

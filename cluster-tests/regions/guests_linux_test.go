@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"github.com/edgeproxy/edgeproxy/internal/requests"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
+	"github.com/edgeproxy/edgeproxy/proxy/requestlog"
 	"github.com/pires/go-proxyproto"
 )
 
@@ -64,7 +64,7 @@ func guestWaitsAtItsHome(t *testing.T, m *farMesh) {
 	a.awaitQueued(1)
 	queued := time.Now()
 	a.awaitHome(true)
-	minWait := requests.ToMillis(time.Since(queued))
+	minWait := requestlog.ToMillis(time.Since(queued))
 	local.expectOK()
 
 	home, r := nameOf(guest.awaitArrival().from), guest.expectOK()

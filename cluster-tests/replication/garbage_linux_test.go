@@ -18,8 +18,8 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
-	"github.com/edgeproxy/edgeproxy/internal/protocol"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/gossip/protocol"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // badInput is invalid data for a port of a POP. If keepOpen is set, the test

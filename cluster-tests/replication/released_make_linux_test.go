@@ -23,7 +23,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/crdt/crdttest"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 var newRelease = flag.String("release", "", "NAME=COMMIT: TestMakeRelease writes testdata/released/NAME with the program of that commit")

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // TestServiceChangesAtOnce: when the API has answered, the POP listens as the change says. A script

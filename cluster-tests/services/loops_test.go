@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
-	model "github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
+	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 // TestLoopsAreCut: a backend whose address is the listener of a POP gets no clients and
@@ -35,7 +35,7 @@ func TestLoopsAreCut(t *testing.T) {
 			return nil
 		})
 		problems := p.Status(t).Problems
-		if len(problems) != 2 || slices.ContainsFunc(problems, func(q model.Problem) bool {
+		if len(problems) != 2 || slices.ContainsFunc(problems, func(q mesh.Problem) bool {
 			return q.Table != "backends" || q.Field != "wg_ip" || !strings.Contains(q.Message, "a POP does not relay to a POP") || !strings.Contains(q.Message, strings.TrimPrefix(q.ID, "pop-"))
 		}) {
 			t.Errorf("problems of %s: %v", p.Node, problems)

@@ -11,7 +11,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // TestCertCommands follows an operator who has one name too few in DNS, adds it, and later loses a private key.

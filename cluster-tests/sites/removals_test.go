@@ -9,7 +9,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 const insertBackend = "INSERT INTO backends (id, app, region, wg_ip, port, healthy) VALUES ('ID', 'db', 'eu', '127.0.0.1', 9, 0);"

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"github.com/edgeproxy/edgeproxy/internal/routes"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
+	"github.com/edgeproxy/edgeproxy/mesh/httproute"
 )
 
 const selectRoutes = "SELECT value FROM options WHERE id = 'services/web/restrict_routes'"
@@ -53,12 +53,12 @@ func (s splitSite) split(sides ...int) {
 // heal restores all links, and waits until all POPs have the same rows and these routes.
 func (s splitSite) heal(lines ...string) {
 	s.t.Helper()
-	want, _ := routes.Split(strings.Join(lines, "\n"))
+	want, _ := httproute.Split(strings.Join(lines, "\n"))
 	s.split()
 	harness.Eventually(s.t, harness.WaitTimeout, func() error {
 		for i, p := range s.POPs {
 			text := p.SQL(s.t, selectRoutes)
-			if got, ok := routes.Split(text); !ok || !maps.Equal(got, want) {
+			if got, ok := httproute.Split(text); !ok || !maps.Equal(got, want) {
 				return fmt.Errorf("POP %d has\n%s\nwant %q", i, text, lines)
 			}
 		}

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // TestRoutesCoverThePathsOfPHP: each path runs its script and is cached, until a route closes the page.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
 )
 
 // apiExample matches a curl command with its method, path and body, and the response below it.
@@ -18,7 +18,7 @@ var apiExample = regexp.MustCompile("(?m)^\\$ curl -s (?:-H \"\\$AUTH\" )?-X (\\
 func TestAPIExamplesAreReal(t *testing.T) {
 	p := startPOP(t)
 	page, err := os.ReadFile("../../docs/reference/api.md")
-	examples := apiExample.FindAllStringSubmatch(strings.ReplaceAll(string(page), "127.0.0.1:9000", testhost.FreeAddress(t)), -1)
+	examples := apiExample.FindAllStringSubmatch(strings.ReplaceAll(string(page), "127.0.0.1:9000", testkit.FreeAddress(t)), -1)
 	if len(examples) != 3 {
 		t.Fatalf("%d examples, want 3: %v", len(examples), err)
 	}

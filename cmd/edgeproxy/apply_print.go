@@ -8,9 +8,8 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/endpoint"
-	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/httproute"
 )
 
 // differenceLines returns the values of an entry. A changed value has a line of its own, and those of a new entry share lines.
@@ -38,7 +37,7 @@ func describeRouteChange(v api.ChangedValue) []string {
 	if err := cmp.Or(errBefore, errAfter); err != nil { // a later version may know more settings
 		return []string{"  routes: changed, but this program cannot show how: " + err.Error()}
 	}
-	return append([]string{"  routes:"}, indent("    ", routes.Differences(before, after))...)
+	return append([]string{"  routes:"}, indent("    ", httproute.Differences(before, after))...)
 }
 
 // websiteValues are the values that "website: true" stands for.
@@ -105,7 +104,7 @@ func withAddr(all []api.ChangedValue) []api.ChangedValue {
 		return all
 	}
 	ip := fmt.Sprint(all[i].New)
-	host := strings.TrimPrefix(ip, endpoint.TLSPrefix)
+	host := strings.TrimPrefix(ip, mesh.TLSPrefix)
 	all[i].New = strings.TrimSuffix(ip, host) + net.JoinHostPort(strings.Trim(host, "[]"), describeSetting(all[i+1].New))
 	return slices.Delete(all, i+1, i+2)
 }

@@ -9,8 +9,8 @@ import (
 	"os"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/endpoint"
-	"github.com/edgeproxy/edgeproxy/internal/text/pasted"
+	"github.com/edgeproxy/edgeproxy/internal/human"
+	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 // maxTrustFile is the number of bytes that --trust and --client-ca read of a file.
@@ -20,12 +20,12 @@ var errLargeFile = errors.New("the file is larger than 1 MiB")
 
 // readTrust replaces the name of a file in --trust by its certificates, because the other POPs lack the file.
 func readTrust(set *api.Patch) error {
-	if set.Trust == nil || endpoint.IsTrustWord(*set.Trust) {
+	if set.Trust == nil || mesh.IsTrustWord(*set.Trust) {
 		return nil
 	}
 	certificates, err := readCertificates(*set.Trust)
 	if err == nil {
-		_, err = endpoint.ParseTrust(certificates)
+		_, err = mesh.ParseTrust(certificates)
 	}
 	if err != nil {
 		return usagef("--trust: %v", err)
@@ -67,5 +67,5 @@ func readPEM(name string) (string, error) {
 	if _, err := x509.ParseCertificate(data); err == nil {
 		data = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: data})
 	}
-	return pasted.Secret(string(data)), err
+	return human.CleanSecret(string(data)), err
 }

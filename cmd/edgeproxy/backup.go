@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/system/atomicfile"
-	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
+	"github.com/edgeproxy/edgeproxy/internal/disk"
+	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/node"
 	"github.com/spf13/cobra"
 )
@@ -39,7 +39,7 @@ If FILE is -, the copy goes to the standard output.` + targetHelp,
 			if err := writeNewFile(args[0], func(to *os.File) error { return t.writeBackup(cmd, to) }); err != nil {
 				return err
 			}
-			return c.printLines([]string{"backup written to " + args[0] + "; to restore it: edgeproxy restore " + shellword.Quote(args[0])})
+			return c.printLines([]string{"backup written to " + args[0] + "; to restore it: edgeproxy restore " + human.ShellQuote(args[0])})
 		},
 	}
 	t.addAPIFlags(cmd.Flags(), "db_path")
@@ -69,5 +69,5 @@ func writeNewFile(path string, write func(*os.File) error) error {
 	if _, err := os.Stat(filepath.Dir(path)); errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("cannot write %s: there is no directory %s", path, filepath.Dir(path))
 	}
-	return atomicfile.Replace(path, write)
+	return disk.ReplaceFile(path, write)
 }

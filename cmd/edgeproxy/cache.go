@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/text/shortlist"
+	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/spf13/cobra"
 )
@@ -78,7 +78,7 @@ func (t *target) printPurged(result api.Purged, wait time.Duration) (err error) 
 		t.cli.printStderr("warning: " + warning)
 	}
 	if len(result.Stopped) > 0 {
-		t.cli.printStderr("note: stopped POPs start with an empty cache: " + shortlist.Join(result.Stopped, 10))
+		t.cli.printStderr("note: stopped POPs start with an empty cache: " + human.List(result.Stopped, 10))
 	}
 	if wait == 0 && len(result.Pending) > 0 {
 		return t.cli.printText(result, "purged at this POP; the others follow, and --wait confirms it\n")

@@ -10,9 +10,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
-	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
-	"github.com/edgeproxy/edgeproxy/internal/text/timetext"
+	"github.com/edgeproxy/edgeproxy/internal/human"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 	"github.com/spf13/cobra"
 )
 
@@ -84,7 +83,7 @@ func (t *target) printCerts(all []api.CertificateState) error {
 		case x.Step != "":
 			next = cell{"now", yellow}
 		default:
-			next.text = timetext.Format(x.NextOrder)
+			next.text = human.Time(x.NextOrder)
 		}
 		rows = append(rows, []cell{{text: shortNames(x.Names, ",")}, {text: x.Issuer}, end, next, {problem, red}})
 	}
@@ -144,7 +143,7 @@ func (t *target) followOrders(ctx context.Context, pop *api.Client, orders []api
 		if !slices.ContainsFunc(orders, func(x api.CertificateState) bool { return x.Step != "" }) {
 			return nil
 		}
-		if !sleep.For(ctx, orderPoll) {
+		if !loops.Sleep(ctx, orderPoll) {
 			return errors.New(`interrupted, but the certificate order continues: "edgeproxy cert list" shows its result`)
 		}
 		all, err := pop.Certificates(ctx)
@@ -169,10 +168,10 @@ func (t *target) printOrders(orders []api.CertificateState) error {
 	for _, x := range orders {
 		names := slices.DeleteFunc(slices.Clone(x.Names), func(name string) bool { return slices.Contains(x.Missing, name) })
 		if len(names) > 0 && (x.Problem == "" || len(x.Missing) > 0) {
-			text += printable(fmt.Sprintf("%s: certificate from %s, valid until %s", strings.Join(names, ","), x.Issuer, timetext.Format(x.NotAfter))) + "\n"
+			text += printable(fmt.Sprintf("%s: certificate from %s, valid until %s", strings.Join(names, ","), x.Issuer, human.Time(x.NotAfter))) + "\n"
 		}
 		if x.Problem != "" {
-			errs = append(errs, fmt.Errorf("the certificate order for %s has failed: %s; the POPs try again at %s", x.Apps[0], printable(x.Problem), timetext.Format(x.NextOrder)))
+			errs = append(errs, fmt.Errorf("the certificate order for %s has failed: %s; the POPs try again at %s", x.Apps[0], printable(x.Problem), human.Time(x.NextOrder)))
 		}
 	}
 	return cmp.Or(t.cli.printText(orders, text), errors.Join(errs...))
@@ -197,7 +196,7 @@ with --previous.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r.Name = args[0]
 			if !yes {
-				return usagef("a revocation cannot be undone: add --yes to revoke the certificates of %s", shellword.Quote(r.Name))
+				return usagef("a revocation cannot be undone: add --yes to revoke the certificates of %s", human.ShellQuote(r.Name))
 			}
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				revoked, err := pop.RevokeCertificates(ctx, r)

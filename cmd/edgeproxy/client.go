@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/text/timetext"
+	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -241,7 +241,7 @@ func (c *cli) printRules(all []api.ClientRule) error {
 			paint = green
 		}
 		if !r.Until.IsZero() {
-			until = timetext.Format(r.Until)
+			until = human.Time(r.Until)
 		}
 		rows = append(rows, []cell{{text: r.Action, paint: paint}, {text: r.Clients}, {text: r.App}, {text: until}, {text: r.By}})
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/text/shortlist"
+	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/spf13/cobra"
 )
 
@@ -62,7 +62,7 @@ func (c *cli) confirm(cmd *cobra.Command, pop *api.Client) error {
 		lines = append(lines, p.POP+": "+p.Reason)
 	}
 	c.printEffect(lines[0])
-	for _, line := range shortlist.Cut(lines[1:], 20, "") {
+	for _, line := range human.CutList(lines[1:], 20, "") {
 		indent := "  "
 		for part := range strings.Lines(wrap("", line, textWidth-len("edgeproxy:     "))) {
 			c.printStderr(indent + strings.TrimSpace(part))

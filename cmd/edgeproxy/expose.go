@@ -12,7 +12,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/expose"
-	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/spf13/cobra"
 )
@@ -207,7 +207,7 @@ func (e *exposeCommand) await(ctx context.Context, check func() error) error {
 				e.say("waiting: " + line)
 			}
 		}
-		sleep.For(ctx, pause)
+		loops.Sleep(ctx, pause)
 	}
 }
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"github.com/edgeproxy/edgeproxy/internal/replicas"
+	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 const (
@@ -80,7 +80,7 @@ func (c *cli) printUncut(columns []column, rows [][]cell, width int) error {
 // shortenCell cuts a longer text to the width. The ID of a replica loses its middle, because replicas differ at the end.
 func shortenCell(text string, width int) string {
 	runes, end := []rune(text), 0
-	if _, _, isReplica := replicas.ParseID(text); isReplica {
+	if _, _, isReplica := mesh.ParseReplicaID(text); isReplica {
 		end = width / 2
 	}
 	return clip(text, width-1-end) + "…" + string(runes[len(runes)-end:])

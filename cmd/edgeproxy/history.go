@@ -13,12 +13,11 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/crdt/history"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
-	"github.com/edgeproxy/edgeproxy/history"
-	"github.com/edgeproxy/edgeproxy/internal/routes"
-	"github.com/edgeproxy/edgeproxy/internal/schema"
-	"github.com/edgeproxy/edgeproxy/internal/text/shortlist"
-	"github.com/edgeproxy/edgeproxy/internal/text/timetext"
+	"github.com/edgeproxy/edgeproxy/internal/human"
+	"github.com/edgeproxy/edgeproxy/mesh/httproute"
+	"github.com/edgeproxy/edgeproxy/mesh/schema"
 	"github.com/spf13/cobra"
 )
 
@@ -135,7 +134,7 @@ func (c *cli) printUndone(done api.Undone, changes []string, write bool) error {
 			line += " at " + s.POP
 		}
 		if !s.At.IsZero() {
-			line += ", " + timetext.Format(s.At)
+			line += ", " + human.Time(s.At)
 		}
 		lines = append(lines, line)
 	}
@@ -162,7 +161,7 @@ func (c *cli) printChanges(all []api.Change, whole bool) error {
 	}
 	var lines []string
 	for _, change := range all {
-		head := change.Change + "  " + timetext.Format(change.At) + "  "
+		head := change.Change + "  " + human.Time(change.At) + "  "
 		if change.By != "" {
 			head += change.By + ", "
 		}
@@ -241,7 +240,7 @@ func describeCells(cells []api.Cell, rows int, whole, asFlags bool) (lines []str
 		}
 		names := g.keys
 		if !whole {
-			names = shortlist.Cut(names, maxNames, "")
+			names = human.CutList(names, maxNames, "")
 		}
 		lines = append(lines, "  "+g.what+": "+strings.Join(names, ", "))
 	}
@@ -255,15 +254,15 @@ func describeCells(cells []api.Cell, rows int, whole, asFlags bool) (lines []str
 func routeDifferences(cells []api.Cell) []string {
 	last := cells[len(cells)-1]
 	_, app, option := schema.CutOptionID(last.Key)
-	parse := func(value any) routes.List {
+	parse := func(value any) httproute.List {
 		text, _ := value.(string)
-		list, _ := routes.Parse(text) // an invalid value counts as none
+		list, _ := httproute.Parse(text) // an invalid value counts as none
 		return list
 	}
 	if last.Table != sqlite.Options.Name || option != "restrict_routes" {
 		return nil
 	}
-	return indent("  routes of "+app+": ", routes.Differences(parse(last.Old), parse(last.New)))
+	return indent("  routes of "+app+": ", httproute.Differences(parse(last.Old), parse(last.New)))
 }
 
 // describeRow returns what has changed in one row.

@@ -10,10 +10,9 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
-	"github.com/edgeproxy/edgeproxy/internal/endpoint"
-	"github.com/edgeproxy/edgeproxy/internal/schema"
-	"github.com/edgeproxy/edgeproxy/internal/text/timetext"
+	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/schema"
 )
 
 // inFlags returns cells as the commands name them. The cells of a service or backend come together, whichever
@@ -51,7 +50,7 @@ func withoutUnusedAddresses(cells []api.Cell) []api.Cell {
 }
 
 // namesSocket reports whether a value of the column wg_ip is a Unix socket.
-func namesSocket(value any) bool { return strings.HasPrefix(fmt.Sprint(value), endpoint.SocketPrefix) }
+func namesSocket(value any) bool { return strings.HasPrefix(fmt.Sprint(value), mesh.SocketPrefix) }
 
 // asFlag returns a cell of a service or backend with the name of its flag, if it has one. It returns false if the cell
 // only says that a row for one setting has come or gone, or that a backend's state is as before.
@@ -118,7 +117,7 @@ func asClientCommand(cells []api.Cell) (command, clients string) {
 		case c.Column == "action":
 			action = fmt.Sprint(cmp.Or(c.New, any("forget")))
 		case c.Column == "until_ms" && until > 0:
-			end = ", until " + timetext.Format(time.UnixMilli(until))
+			end = ", until " + human.Time(time.UnixMilli(until))
 		}
 	}
 	if app != "" {

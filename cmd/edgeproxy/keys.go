@@ -9,8 +9,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
-	"github.com/edgeproxy/edgeproxy/internal/text/pasted"
-	"github.com/edgeproxy/edgeproxy/internal/text/timetext"
+	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/spf13/cobra"
 )
 
@@ -73,7 +72,7 @@ that came from the settings. MEMBERS are the live POPs that accept the key.`,
 					}
 					var added cell
 					if !k.Added.IsZero() {
-						added.text = timetext.Format(k.Added)
+						added.text = human.Time(k.Added)
 					}
 					rows = append(rows, []cell{{text: k.ID}, state, added, {text: strings.Join(k.Members, ",")}})
 				}
@@ -143,7 +142,7 @@ func (t *target) addKey() *cobra.Command {
 				key = string(text)
 			}
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
-				added, err := pop.AddKey(ctx, pasted.Secret(key))
+				added, err := pop.AddKey(ctx, human.CleanSecret(key))
 				if err != nil {
 					return err
 				}

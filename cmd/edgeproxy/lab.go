@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/node/lab"
+	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/lab"
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
 )

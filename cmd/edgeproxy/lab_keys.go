@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/node/lab"
+	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/lab"
 )
 
 const keyHelp = `r rush on one limit  b backend answers 500  k backend dies  p POP cut off

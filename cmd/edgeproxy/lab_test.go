@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/node/lab"
+	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/lab"
 )
 
 func TestLabScreenCutsNoLineOff(t *testing.T) {

@@ -8,8 +8,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/system/logwriter"
-	"github.com/edgeproxy/edgeproxy/internal/text/timetext"
+	"github.com/edgeproxy/edgeproxy/internal/human"
+	"github.com/edgeproxy/edgeproxy/internal/logwriter"
 	"github.com/rs/zerolog"
 )
 
@@ -37,7 +37,7 @@ func (c *cli) newLogger(w io.Writer, format string) zerolog.Logger {
 	zerolog.TimeFieldFormat = "2006-01-02T15:04:05.000Z07:00"
 	zerolog.TimestampFunc = func() time.Time { return time.Now().UTC() }
 	if format == "console" || format == "auto" && isTerminal(c.stderr) {
-		w = zerolog.ConsoleWriter{Out: w, TimeFormat: timetext.ClockLayout, TimeLocation: time.UTC, NoColor: !c.hasColours(c.stderr)}
+		w = zerolog.ConsoleWriter{Out: w, TimeFormat: human.ClockLayout, TimeLocation: time.UTC, NoColor: !c.hasColours(c.stderr)}
 	}
 	return zerolog.New(w).With().Timestamp().Logger()
 }

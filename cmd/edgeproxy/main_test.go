@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/tempdir"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"github.com/rogpeppe/go-internal/testscript"
 	"github.com/spf13/cobra"
 )
@@ -26,7 +26,7 @@ import (
 var update = flag.Bool("update", false, "write what the commands print into the scripts of testdata")
 
 func TestMain(m *testing.M) {
-	tempdir.InMemory()
+	testkit.TempDirInMemory()
 	if err := flag.Set("test.parallel", "8"); err != nil { // scripts mostly wait for programs
 		panic(err)
 	}

@@ -62,7 +62,7 @@ func TestMetricsPage(t *testing.T) {
 			rows = append(rows, fmt.Sprintf("| `%s` | %s |", name, help))
 		}
 	}
-	inspect(t, "../../node/internal/reports/metrics", func(n ast.Node) {
+	inspect(t, "../../node/internal/status/metrics", func(n ast.Node) {
 		if name, args := calls(n); name == "desc" {
 			add("edgeproxy_"+args[0], args[1], args[2:])
 		} else if name == "descBackend" {

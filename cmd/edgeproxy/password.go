@@ -9,8 +9,8 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/internal/routes"
-	"github.com/edgeproxy/edgeproxy/internal/text/pasted"
+	"github.com/edgeproxy/edgeproxy/internal/human"
+	"github.com/edgeproxy/edgeproxy/mesh/httproute"
 	"golang.org/x/crypto/bcrypt"
 	"golang.org/x/term"
 )
@@ -26,7 +26,7 @@ func (c *cli) addPasswords(in io.Reader, users []string) error {
 	var input string
 	var lines *bufio.Scanner
 	for i, name := range users {
-		if name == "" || name == routes.Off || strings.HasPrefix(name, "-") || strings.Contains(name, ":") {
+		if name == "" || name == httproute.Off || strings.HasPrefix(name, "-") || strings.Contains(name, ":") {
 			continue
 		}
 		var password string
@@ -38,7 +38,7 @@ func (c *cli) addPasswords(in io.Reader, users []string) error {
 		} else {
 			if lines == nil {
 				text, _ := io.ReadAll(io.LimitReader(in, 1<<16)) // an error leaves the password empty
-				input = pasted.File(string(text))
+				input = human.DecodeFile(string(text))
 				lines = bufio.NewScanner(strings.NewReader(input))
 			}
 			if hashedPattern.MatchString(input) || strings.Contains("\n"+input, "\n"+name+":") {

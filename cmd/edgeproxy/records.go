@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/text/timetext"
+	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/spf13/cobra"
 )
 
@@ -55,7 +55,7 @@ func (t *target) listQuarantine() *cobra.Command {
 				}
 				var rows [][]cell
 				for _, q := range all {
-					rows = append(rows, []cell{{text: q.Row}, {text: timetext.Format(q.Time)}, {text: q.From}, {text: q.Reason}})
+					rows = append(rows, []cell{{text: q.Row}, {text: human.Time(q.Time)}, {text: q.From}, {text: q.Reason}})
 				}
 				return t.cli.printRows(all, []column{{name: "row"}, {name: "time"}, {name: "from"}, {name: "reason"}}, rows)
 			})

@@ -10,11 +10,11 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/api/runtoken"
+	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/lab"
 	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/probe"
-	"github.com/edgeproxy/edgeproxy/internal/runtoken"
 	"github.com/edgeproxy/edgeproxy/mesh/feed"
 	"github.com/edgeproxy/edgeproxy/node"
-	"github.com/edgeproxy/edgeproxy/node/lab"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/spf13/cobra"
 )

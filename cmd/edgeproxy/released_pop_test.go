@@ -15,9 +15,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/edgeproxy/edgeproxy/api/runtoken"
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
-	"github.com/edgeproxy/edgeproxy/internal/runtoken"
 	"github.com/edgeproxy/edgeproxy/node"
 	"github.com/rs/zerolog"
 )
@@ -137,7 +137,7 @@ func (p runningPOP) metrics(t *testing.T) surface {
 
 // describedMetrics finds the calls of desc and descBackend.
 func describedMetrics(t *testing.T) (lines []string) {
-	inspect(t, "../../node/internal/reports/metrics", func(n ast.Node) {
+	inspect(t, "../../node/internal/status/metrics", func(n ast.Node) {
 		if name, args := calls(n); name == "desc" || name == "descBackend" {
 			lines = append(lines, "edgeproxy_"+args[0])
 			labels := args[2:]

@@ -10,7 +10,7 @@ import (
 
 // releasedDir has a file for each kind of thing that users rely on, with a line
 // for each thing.
-const releasedDir = "../../testdata/released"
+const releasedDir = "testdata/released"
 
 // surface is all that this build offers of one kind.
 type surface struct {
@@ -51,7 +51,7 @@ func (s surface) compare(t *testing.T) {
 	gone, added := s.differences(released)
 	if len(gone) > 0 {
 		t.Errorf("a release has this, and users rely on it, but it is gone or different:\n  %s\n"+
-			"Bring it back beside what is new (the comment of TestReleased shows how to rename), or remove its line from testdata/released/%s and name it in CHANGELOG.md.",
+			"Bring it back beside what is new (the comment of TestReleased shows how to rename), or remove its line from cmd/edgeproxy/testdata/released/%s and name it in CHANGELOG.md.",
 			strings.Join(gone, "\n  "), s.file)
 	}
 	if len(added) > 0 && *update {

@@ -4,23 +4,23 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/requests"
+	"github.com/edgeproxy/edgeproxy/proxy/requestlog"
 )
 
 // sumTable returns the columns of a table of sums, and a function that returns the cells of one.
-func sumTable(by string, total int64) ([]column, func(requests.Sum) []cell) {
+func sumTable(by string, total int64) ([]column, func(requestlog.Sum) []cell) {
 	columns := []column{{name: by}, {"count", true}, {"errors", true}, {"median", true}, {"p95", true}}
 	switch by {
 	case "backend":
-		return append(columns, column{"failed attempts", true}), func(s requests.Sum) []cell {
+		return append(columns, column{"failed attempts", true}), func(s requestlog.Sum) []cell {
 			return append(sumCells(s), failuresCell(s.FailedAttempts))
 		}
 	case "hour", "day":
-		return append(columns, column{"4xx", true}, column{"cached", true}, column{"sent", true}), func(s requests.Sum) []cell {
+		return append(columns, column{"4xx", true}, column{"cached", true}, column{"sent", true}), func(s requestlog.Sum) []cell {
 			return append(sumCells(s), cell{text: formatCount(s.Classes[3])}, shareCell(s.CacheHits, s.Count), cell{text: formatBytes(s.BytesOut)})
 		}
 	case "country":
-		return append(columns[:2], column{"share", true}, column{name: "nearest pop"}, column{"distance", true}), func(s requests.Sum) []cell {
+		return append(columns[:2], column{"share", true}, column{name: "nearest pop"}, column{"distance", true}), func(s requestlog.Sum) []cell {
 			return append(sumCells(s)[:2], shareCell(s.Count, total), cell{text: s.NearestPOP}, distanceCell(s))
 		}
 	}
@@ -46,7 +46,7 @@ func shareCell(part, total int64) cell {
 	return cell{text: fmt.Sprintf("%.0f%%", 100*float64(part)/float64(max(total, 1)))}
 }
 
-func distanceCell(s requests.Sum) cell {
+func distanceCell(s requestlog.Sum) cell {
 	if s.NearestPOP == "" {
 		return cell{}
 	}

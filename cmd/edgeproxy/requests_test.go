@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/requests"
+	"github.com/edgeproxy/edgeproxy/proxy/requestlog"
 )
 
 func TestTimesAreInTheCallersZone(t *testing.T) {
@@ -44,7 +44,7 @@ func TestUntilFollowsSince(t *testing.T) {
 }
 
 func TestRequestNamesItsHome(t *testing.T) {
-	guest := requests.Request{Method: "POST", Path: "/run", Home: "us-1", AtHome: 120}
+	guest := requestlog.Request{Method: "POST", Path: "/run", Home: "us-1", AtHome: 120}
 	if cells := requestCells(guest, time.TimeOnly); cells[len(cells)-1].text != "POST /run (waited 120ms at us-1)" {
 		t.Errorf("the list has %v", cells)
 	}

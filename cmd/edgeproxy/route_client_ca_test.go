@@ -7,12 +7,12 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/testcert"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
 )
 
 func TestOnlyTheCertificateOfAFileIsSent(t *testing.T) {
-	ca := testcert.Authority(t, "Devices", nil)
-	cert, key := testcert.PEM(ca)
+	ca := testkit.NewAuthority(t, "Devices", nil)
+	cert, key := testkit.CertPEM(ca)
 	file := filepath.Join(t.TempDir(), "our ca, new.crt")
 	for name, text := range map[string]string{
 		"with its key":    key + cert + key,
@@ -32,7 +32,7 @@ func TestOnlyTheCertificateOfAFileIsSent(t *testing.T) {
 }
 
 func TestOnlyClientCARejectsALargeFile(t *testing.T) {
-	cert, _ := testcert.PEM(testcert.Authority(t, "Devices", nil))
+	cert, _ := testkit.CertPEM(testkit.NewAuthority(t, "Devices", nil))
 	file := filepath.Join(t.TempDir(), "ca.pem")
 	for size, want := range map[int]bool{maxTrustFile: false, maxTrustFile + 1: true} {
 		if err := os.WriteFile(file, []byte(cert+strings.Repeat("#", size-len(cert))), 0o600); err != nil {

@@ -4,8 +4,7 @@ import (
 	"context"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
-	"github.com/edgeproxy/edgeproxy/internal/text/shortlist"
+	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/spf13/cobra"
 )
 
@@ -52,10 +51,10 @@ func (t *target) removeApp(ctx context.Context, pop api.POP, app string) error {
 	printEffects()
 	for _, other := range deleted.Unserved {
 		t.cli.printEffect("note: app " + other + " stays, and no listener serves it; to remove it: edgeproxy service remove " +
-			shellword.Quote(other) + " --with-backends")
+			human.ShellQuote(other) + " --with-backends")
 	}
 	if len(deleted.Backends) == 0 {
 		return t.printDone(app, "removed; it had no backends")
 	}
-	return t.printDone(app, "removed with its backends: "+shortlist.Join(deleted.Backends, 10))
+	return t.printDone(app, "removed with its backends: "+human.List(deleted.Backends, 10))
 }

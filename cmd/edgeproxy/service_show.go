@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/routes"
-	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
+	"github.com/edgeproxy/edgeproxy/mesh/httproute"
 	"github.com/spf13/cobra"
 )
 
@@ -59,7 +59,7 @@ type shownTarget struct {
 	Options   []string `json:"options,omitempty"`
 	Inherited []string `json:"inherited,omitempty"` // from Site
 
-	way ways.Way
+	way dispatch.Way
 }
 
 func readSite(ctx context.Context, pop api.POP, app string) (*shownSite, error) {
@@ -67,7 +67,7 @@ func readSite(ctx context.Context, pop api.POP, app string) (*shownSite, error) 
 	if err != nil {
 		return nil, err
 	}
-	s := &shownSite{Targets: []shownTarget{}, snap: ways.FromAPI(services), services: map[string]api.Service{}}
+	s := &shownSite{Targets: []shownTarget{}, snap: dispatch.FromAPI(services), services: map[string]api.Service{}}
 	for _, service := range services {
 		s.services[service.App] = service
 	}
@@ -89,14 +89,14 @@ func readSite(ctx context.Context, pop api.POP, app string) (*shownSite, error) 
 }
 
 // waysOf returns the ways of an app's service, and those of the routes that lead to it.
-func waysOf(snap *mesh.Snapshot, app string) (all []ways.Way) {
+func waysOf(snap *mesh.Snapshot, app string) (all []dispatch.Way) {
 	for i, site := range snap.Services {
 		if site.App != app && slices.Contains(site.Routes.Targets(), app) {
-			all = append(all, ways.To(snap, &snap.Services[i], app))
+			all = append(all, dispatch.To(snap, &snap.Services[i], app))
 		}
 	}
 	if own := snap.Service(app); len(all) == 0 || len(own.Listen) > 0 {
-		return append(ways.Needed(snap, &own), all...)
+		return append(dispatch.Needed(snap, &own), all...)
 	}
 	return all
 }
@@ -105,7 +105,7 @@ func waysOf(snap *mesh.Snapshot, app string) (all []ways.Way) {
 var ownLines = []string{"cert", "routed", "maintenance", "maintenance_except", "send_to", "fallback"}
 
 // addTarget adds the target of a way, unless another route has led to it.
-func (s *shownSite) addTarget(w ways.Way) {
+func (s *shownSite) addTarget(w dispatch.Way) {
 	t := shownTarget{App: w.Target.App, Site: w.Site.App, way: w}
 	if slices.ContainsFunc(s.Targets, func(o shownTarget) bool { return o.App == t.App && o.Site == t.Site }) {
 		return
@@ -140,9 +140,9 @@ func (s *shownSite) text() string {
 	for _, w := range s.Advice {
 		text += fact("advice", w.Text)
 	}
-	for _, r := range routes.ForPeople(v.Routes) {
+	for _, r := range httproute.ForPeople(v.Routes) {
 		words := r.String()
-		if w, d := ways.Find(s.snap, &site, r.Host, r.Sample()); r.Target() == "" && d.Redirect == "" && d.Status == 0 {
+		if w, d := dispatch.Find(s.snap, &site, r.Host, r.Sample()); r.Target() == "" && d.Redirect == "" && d.Status == 0 {
 			words += " (app " + w.Target.App + ")"
 		}
 		text += fact("route", words)
@@ -189,12 +189,12 @@ func (s *shownSite) targetText(t shownTarget) string {
 	}
 	text := fact("app", title) + fact("  own options", strings.Join(t.Options, " ")) +
 		fact("  inherited", around("from "+t.Site+": ", strings.Join(t.Inherited, " "), ""))
-	for _, m := range ways.Maintenance(s.snap, t.way.Site, t.way.Target) {
+	for _, m := range dispatch.Maintenance(s.snap, t.way.Site, t.way.Target) {
 		if m.App != s.Service.App && !t.way.IsLogin {
 			text += fact("  maintenance", maintenanceText(s.services[m.App]))
 		}
 	}
-	for _, r := range ways.ActiveRules(t.way.Target) {
+	for _, r := range dispatch.ActiveRules(t.way.Target) {
 		text += fact("  match", r.Text)
 	}
 	for _, app := range t.way.Apps {

@@ -15,9 +15,9 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/setup"
 	"github.com/edgeproxy/edgeproxy/config"
-	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
-	"github.com/edgeproxy/edgeproxy/internal/system/listenaddr"
-	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
+	"github.com/edgeproxy/edgeproxy/internal/human"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
+	"github.com/edgeproxy/edgeproxy/internal/netx"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 )
@@ -102,7 +102,7 @@ func (s *setupCommand) setUp(cmd *cobra.Command, token setup.Token) (*setup.Mach
 	if err != nil {
 		return nil, err
 	}
-	if c := m.Config; len(c.PublicZones) > 0 && slices.ContainsFunc(c.PublicAddrs, listenaddr.IsPrivate) {
+	if c := m.Config; len(c.PublicZones) > 0 && slices.ContainsFunc(c.PublicAddrs, netx.IsPrivate) {
 		s.cli.printStderr(fmt.Sprintf("warning: public DNS will give out the private address %s; set public_addr in %s to the address that clients reach", s.answers.PublicAddr, s.file))
 	}
 	if err := setup.CheckFree(m.Ports()); err != nil {
@@ -206,7 +206,7 @@ func (s *setupCommand) start(ctx context.Context, m *setup.Machine, service bool
 	} else if s.file == setup.DefaultFile && setup.CheckService(ctx) == nil {
 		text += "Start the POP: sudo systemctl enable --now edgeproxy\n"
 	} else {
-		text += fmt.Sprintf("Start the POP: edgeproxy serve --config %s\n", shellword.Quote(s.file))
+		text += fmt.Sprintf("Start the POP: edgeproxy serve --config %s\n", human.ShellQuote(s.file))
 	}
 	if s.forSite {
 		return s.cli.print(text)
@@ -253,7 +253,7 @@ func waitUntilReady(ctx context.Context, addr string) error {
 		if err == nil && ready {
 			return nil
 		}
-		if !sleep.For(ctx, 200*time.Millisecond) {
+		if !loops.Sleep(ctx, 200*time.Millisecond) {
 			if err != nil {
 				return fmt.Errorf("the POP was started, but does not answer at %s: %w: see journalctl -u edgeproxy", addr, err)
 			}

@@ -8,7 +8,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/setup"
-	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 	"github.com/spf13/cobra"
 )
 
@@ -90,7 +90,7 @@ func (t *target) waitForTakeover(cmd *cobra.Command, before api.Status, pid int)
 		if err == nil {
 			last = fmt.Errorf("the POP's process %d answers, but is not ready: %v", st.PID, st.Reasons)
 		}
-		if !sleep.For(cmd.Context(), 20*time.Millisecond) {
+		if !loops.Sleep(cmd.Context(), 20*time.Millisecond) {
 			return cmd.Context().Err()
 		}
 	}

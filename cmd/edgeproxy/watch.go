@@ -12,9 +12,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/loops/backoff"
-	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
-	"github.com/edgeproxy/edgeproxy/internal/text/timetext"
+	"github.com/edgeproxy/edgeproxy/internal/human"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/spf13/cobra"
 )
@@ -98,10 +97,10 @@ func (w *watchRun) follow(ctx context.Context, pop *popClient, find func() (*pop
 		default:
 			w.cli.printStderr(fmt.Sprintf("%v; trying again in %s", err, wait))
 		}
-		if !sleep.For(ctx, wait) {
+		if !loops.Sleep(ctx, wait) {
 			return nil
 		}
-		wait = backoff.Next(wait, minWatchRetry, maxWatchRetry)
+		wait = loops.NextBackoff(wait, minWatchRetry, maxWatchRetry)
 		if again, err := find(); err == nil {
 			pop.Close()
 			pop = again
@@ -113,7 +112,7 @@ func (w *watchRun) print(e api.Event) error {
 	if w.cli.json {
 		return w.cli.printJSONLine(e)
 	}
-	at := time.Now().UTC().Format(timetext.ClockLayout) + "  "
+	at := time.Now().UTC().Format(human.ClockLayout) + "  "
 	switch e.Type {
 	case "reset":
 		w.lastStates = map[string]map[string]json.RawMessage{}

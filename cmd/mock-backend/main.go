@@ -9,7 +9,7 @@
 // routing.db (-register) and runs the clients (-call -from -every).
 //
 // On SIGTERM or SIGINT it closes all connections and exits with 0. Exit code 2 means that the command
-// line is wrong. The backends themselves are in internal/testaids/mockbackend.
+// line is wrong. The backends themselves are in internal/mockbackend.
 package main
 
 import (
@@ -28,7 +28,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/mockbackend"
+	"github.com/edgeproxy/edgeproxy/internal/mockbackend"
 )
 
 var errUsage = errors.New("usage")

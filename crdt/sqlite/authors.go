@@ -6,7 +6,7 @@ import (
 	"database/sql"
 	"slices"
 
-	"github.com/edgeproxy/edgeproxy/history"
+	"github.com/edgeproxy/edgeproxy/crdt/history"
 )
 
 // withAuthor returns a function that runs fn and records the author of its writes in crdt_authors. The author

@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/system/filemode"
+	"github.com/edgeproxy/edgeproxy/internal/disk"
 )
 
 // Backup writes a consistent copy of the database to a new file and syncs it to disk. The
@@ -38,7 +38,7 @@ func (s *Store) writeBackup(ctx context.Context, from *conn, path string) (err e
 		return fmt.Errorf("cannot back up %s: %w", s.path, err)
 	}
 	defer func() { err = errors.Join(err, removeIfExists(part)) }()
-	filemode.Create(part)
+	disk.CreatePrivate(part)
 	if _, err := from.ExecContext(ctx, "VACUUM INTO ?", part); err != nil {
 		return s.explain("back up", err)
 	}

@@ -10,9 +10,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/history"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
+	"github.com/edgeproxy/edgeproxy/crdt/history"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // newRecordingPop is newPop with a history.
@@ -71,7 +71,7 @@ func wantChanges(t *testing.T, got []string, want ...string) {
 }
 
 func TestChangesWaitForTheLastWrite(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testkit.InVirtualTime(t, func(t *testing.T) {
 		us := newRecordingPop(t, filepath.Join(t.TempDir(), "us.db"), "us-1")
 		raw(t, us.path, "INSERT INTO backends (id) VALUES ('a')")
 		time.AfterFunc(2*time.Second, func() { us.takeLocalChanges() })

@@ -3,7 +3,7 @@ package sqlite
 import (
 	"hash/maphash"
 
-	"github.com/edgeproxy/edgeproxy/internal/same"
+	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 // Checksum sums up the rows that a reader has received, in a complete image and the changes after it.
@@ -39,7 +39,7 @@ func (c *Checksum) Update(img *Image) {
 				c.byBackend[hashRow("", []any{part.table.backendOf(row)})] += hash
 				c.backends += hash
 			}
-		} else if !same.Slice(other.rows, *part.rows) {
+		} else if !mesh.SameSlice(other.rows, *part.rows) {
 			*other = tableSum{rows: *part.rows}
 			for _, row := range other.rows {
 				other.sum += hashRow(part.table.Name, row)

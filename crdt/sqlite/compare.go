@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
-	"github.com/edgeproxy/edgeproxy/internal/retirement"
+	"github.com/edgeproxy/edgeproxy/crdt/retirement"
 )
 
 // difference is a row that does not match its record, without a captured change that

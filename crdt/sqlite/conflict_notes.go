@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
-	"github.com/edgeproxy/edgeproxy/internal/conflicts"
-	"github.com/edgeproxy/edgeproxy/internal/same"
+	"github.com/edgeproxy/edgeproxy/crdt/conflicts"
+	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 const (
@@ -27,7 +27,7 @@ func (s *Store) ConflictNotes(now time.Time) []conflicts.Note {
 }
 
 func (s *Store) publishNotesLocked(p *replica) {
-	if known := s.notes.Load(); p.attached && (known == nil || !same.Slice(*known, p.notes)) {
+	if known := s.notes.Load(); p.attached && (known == nil || !mesh.SameSlice(*known, p.notes)) {
 		s.notes.Store(new(p.notes))
 	}
 }

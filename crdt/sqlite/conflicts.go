@@ -6,8 +6,8 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
-	"github.com/edgeproxy/edgeproxy/history"
-	"github.com/edgeproxy/edgeproxy/internal/conflicts"
+	"github.com/edgeproxy/edgeproxy/crdt/conflicts"
+	"github.com/edgeproxy/edgeproxy/crdt/history"
 )
 
 // A change that knows of another one has the later timestamp. So if a change arrives after this POP has made a later

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/crdt/conflicts"
 	"github.com/edgeproxy/edgeproxy/crdt/internal/removals"
-	"github.com/edgeproxy/edgeproxy/internal/conflicts"
-	"github.com/edgeproxy/edgeproxy/internal/retirement"
+	"github.com/edgeproxy/edgeproxy/crdt/retirement"
 )
 
 // A first file is the routing.db that a POP finds at its first start, as from an image or a provisioning script. Its rows

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
-	"github.com/edgeproxy/edgeproxy/history"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/crdt/history"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // confirm does what a POP does when all its peers have its writes.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/history"
+	"github.com/edgeproxy/edgeproxy/crdt/history"
 )
 
 const routesID = "services/web/restrict_routes"

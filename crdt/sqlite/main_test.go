@@ -15,7 +15,7 @@ import (
 	"time"
 	"weak"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/tempdir"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"go.uber.org/goleak"
 )
 
@@ -25,7 +25,7 @@ const role = "EDGEPROXY_SQLITE_TEST_ROLE"
 func TestMain(m *testing.M) {
 	switch os.Getenv(role) {
 	case "":
-		tempdir.InMemory()
+		testkit.TempDirInMemory()
 		// Each check of a property opens files, so a normal run makes fewer than rapid's
 		// 100. For a thorough one: go test ./crdt/sqlite -run . -rapid.checks 1000
 		// Parallel tests mostly wait for timers, so two cores can run several.

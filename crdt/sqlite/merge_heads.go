@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
-	"github.com/edgeproxy/edgeproxy/internal/retirement"
+	"github.com/edgeproxy/edgeproxy/crdt/retirement"
 )
 
 // maxHeadBytes limits the size of the heads. Beyond it, heads of new origins are not stored. Their records are still

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
-	"github.com/edgeproxy/edgeproxy/internal/retirement"
+	"github.com/edgeproxy/edgeproxy/crdt/retirement"
 )
 
 // Held is the part of a row that is in the quarantine: columns or a delete with timestamps

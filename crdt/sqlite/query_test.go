@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // queryDatabase returns a database with a few rows, opened as a POP does.
@@ -162,7 +162,7 @@ func TestQueryRefuses(t *testing.T) {
 		var a *Answer
 		var err error
 		// The clock stands still, so only a refusal can end the query, however slow the machine is.
-		virtualtime.Test(t, func(t *testing.T) { a, err = Query(t.Context(), path, sql) })
+		testkit.InVirtualTime(t, func(t *testing.T) { a, err = Query(t.Context(), path, sql) })
 		if err == nil {
 			t.Errorf("%q was answered: %.100s", name, fmt.Sprint(a.Rows))
 			continue

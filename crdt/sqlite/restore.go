@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 )
 
 // Restore writes the content of a copy into a database that a running daemon has open, in
@@ -46,7 +46,7 @@ func Restore(ctx context.Context, path, from string, asWritten bool) error {
 		if !errors.Is(err, errPending) || time.Now().After(deadline) {
 			return s.explain("restore", err)
 		}
-		if !sleep.For(ctx, 10*time.Millisecond) { // the daemon makes records of them
+		if !loops.Sleep(ctx, 10*time.Millisecond) { // the daemon makes records of them
 			return ctx.Err()
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/history"
+	"github.com/edgeproxy/edgeproxy/crdt/history"
 )
 
 // KeepAccess prepares a copy of a database to take the place of the file current. It copies from there what

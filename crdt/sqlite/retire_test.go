@@ -6,8 +6,8 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/crdt/crdttest"
-	"github.com/edgeproxy/edgeproxy/internal/retirement"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/crdt/retirement"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 func endedOrigin(i int) crdt.Origin {

@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
-	"github.com/edgeproxy/edgeproxy/internal/retirement"
+	"github.com/edgeproxy/edgeproxy/crdt/retirement"
 )
 
 // The lists of package retirement are records without a table. They are never deleted or quarantined.

@@ -8,9 +8,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/sorted"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
-
-	"github.com/edgeproxy/edgeproxy/internal/backendstate"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
+	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 // example returns two POPs with three loads and two verdicts.
@@ -387,7 +386,7 @@ func TestMeshBackendsWithoutAnID(t *testing.T) {
 func TestStatesDoNotWaitBehindOtherTelemetry(t *testing.T) {
 	s := openStore(t, makeFile(t, newPath(t), "a"))
 	what := example()
-	what.States = map[string]backendstate.State{"a": {Name: "expired"}}
+	what.States = map[string]mesh.BackendState{"a": {Name: "expired"}}
 	for i := range 10 * maxTelemetryChanges {
 		what.Health = withVerdicts(what.Health, Verdict{POP: "sa-1", Backend: fmt.Sprint(i)})
 	}

@@ -4,9 +4,9 @@ import (
 	"slices"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/crdt/history"
 	"github.com/edgeproxy/edgeproxy/crdt/internal/lists"
-	"github.com/edgeproxy/edgeproxy/history"
-	"github.com/edgeproxy/edgeproxy/internal/schema"
+	"github.com/edgeproxy/edgeproxy/mesh/schema"
 )
 
 // An undo skips each row that was written since. But a service, its restrictions and its backends are separate rows,

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
-	"github.com/edgeproxy/edgeproxy/internal/conflicts"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/crdt/conflicts"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
-	"github.com/edgeproxy/edgeproxy/internal/retirement"
+	"github.com/edgeproxy/edgeproxy/crdt/retirement"
 )
 
 // validate returns an error if the record is not accepted. The result depends on the schema

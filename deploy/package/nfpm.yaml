@@ -34,7 +34,7 @@ contents:
   - { src: LICENSE, dst: /usr/share/doc/edgeproxy/copyright, file_info: { mode: 0644 } }
   - { src: NOTICE, dst: /usr/share/doc/edgeproxy/NOTICE, file_info: { mode: 0644 } }
   - { src: cmd/edgeproxy/internal/licenses/all.txt, dst: /usr/share/doc/edgeproxy/LICENSES.txt, file_info: { mode: 0644 } }
-  - { src: webpage/files/uplot.license.txt, dst: /usr/share/doc/edgeproxy/uplot.license.txt, file_info: { mode: 0644 } }
+  - { src: node/internal/admin/webpage/uplot.license.txt, dst: /usr/share/doc/edgeproxy/uplot.license.txt, file_info: { mode: 0644 } }
   - { src: dist/package/changelog.gz, dst: /usr/share/doc/edgeproxy/changelog.gz, packager: deb }
   - { src: deploy/package/lintian-overrides, dst: /usr/share/lintian/overrides/edgeproxy, packager: deb, file_info: { mode: 0644 } }
   - { src: docs/troubleshooting.md, dst: /usr/share/doc/edgeproxy/troubleshooting.md, type: symlink, file_info: { mode: 0777 } } # a short path for the anchors in warnings

@@ -13,11 +13,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"github.com/maxmind/mmdbwriter"
 	"github.com/maxmind/mmdbwriter/mmdbtype"
-
-	"github.com/edgeproxy/edgeproxy/geo"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
 )
 
 // allSchemas is a small file with a bit of everything, for tests that damage it.

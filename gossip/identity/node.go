@@ -10,7 +10,7 @@ import (
 	"fmt"
 	"io/fs"
 
-	"github.com/edgeproxy/edgeproxy/internal/system/atomicfile"
+	"github.com/edgeproxy/edgeproxy/internal/disk"
 )
 
 // Node is the private key of one POP, which never changes. Its public key is in all certificates of
@@ -57,7 +57,7 @@ func createNode(path string) (*Node, error) {
 	n := &Node{private}
 	body, err := n.marshal()
 	if err == nil {
-		err = atomicfile.Write(path, body, 0o600)
+		err = disk.WriteFile(path, body, 0o600)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot create this POP's identity key: %w", err)

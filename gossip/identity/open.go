@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io/fs"
 
-	"github.com/edgeproxy/edgeproxy/internal/system/atomicfile"
+	"github.com/edgeproxy/edgeproxy/internal/disk"
 )
 
 // Start is the result of OpenKeyring or Configure: how it used the configured key.
@@ -97,7 +97,7 @@ func LoadKeyring(path string) (Keyring, error) {
 func (r Keyring) Save(path string) error {
 	err := ErrInsecure
 	if !r.Empty() && !r.Insecure() {
-		err = atomicfile.Write(path, r.Encode(), 0o600)
+		err = disk.WriteFile(path, r.Encode(), 0o600)
 	}
 	if err != nil {
 		return fmt.Errorf("cannot save cluster keys: %w", err)

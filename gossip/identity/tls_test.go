@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
 )
 
 // handshakeResult has the results of both sides, and all bytes that the client received.
@@ -217,7 +217,7 @@ func TestSetKeyringActsOnTheNextHandshake(t *testing.T) {
 // In a testing/synctest bubble it is the year 2000, when no certificate is valid.
 func TestWrongClockLocksNobodyOut(t *testing.T) {
 	sa, us := testCredentials(t, "sa-1", NewKeyring(testKey(1))), testCredentials(t, "us-1", NewKeyring(testKey(1)))
-	virtualtime.Test(t, func(t *testing.T) {
+	testkit.InVirtualTime(t, func(t *testing.T) {
 		leaf := sa.current.Load().perKey[0]
 		_, err := leaf.cert.Leaf.Verify(x509.VerifyOptions{Roots: leaf.roots, CurrentTime: time.Now()})
 		if err == nil {

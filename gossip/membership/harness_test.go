@@ -15,8 +15,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/rs/zerolog"
 	"go.uber.org/goleak"
 )
@@ -80,7 +79,7 @@ var loopbackHosts atomic.Uint32
 // loopbackAddr returns a loopback address that no other test binds, so that no other test gets a
 // port that this one has closed and wants to reuse. On a Mac it is always 127.0.0.1.
 func loopbackAddr() netip.AddrPort {
-	if !testhost.HasMany() {
+	if !testkit.HasManyHosts() {
 		return netip.MustParseAddrPort("127.0.0.1:0")
 	}
 	n := loopbackHosts.Add(1)
@@ -178,7 +177,7 @@ func (n *node) waitForWithin(t testing.TB, within time.Duration, want string) ti
 // bubble runs f in a testing/synctest bubble, with a network of its own.
 func bubble(t *testing.T, cfg memnet.Config, f func(t *testing.T, net *memnet.Net)) {
 	t.Helper()
-	virtualtime.Test(t, func(t *testing.T) {
+	testkit.InVirtualTime(t, func(t *testing.T) {
 		net := memnet.New(cfg)
 		t.Cleanup(func() {
 			net.Close()

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // encrypt returns memberlist's cipher text under key(1). In version 0 the receiver removes padding.

@@ -10,11 +10,9 @@ import (
 	"strings"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/loops"
+	"github.com/edgeproxy/edgeproxy/internal/netx"
 	"github.com/hashicorp/serf/serf"
-
-	"github.com/edgeproxy/edgeproxy/internal/loops/backoff"
-	"github.com/edgeproxy/edgeproxy/internal/loops/throttle"
-	"github.com/edgeproxy/edgeproxy/internal/system/resolver"
 )
 
 const (
@@ -76,7 +74,7 @@ func (p *Pool) keepJoined(ctx context.Context, s *serf.Serf, transport *filter) 
 				}
 				j.publishSeedCheck()
 				p.sleep(ctx, wait+rand.N(wait/2+1), alone)
-				wait = backoff.Next(wait, t.JoinMin, maxWait)
+				wait = loops.NextBackoff(wait, t.JoinMin, maxWait)
 				continue
 			}
 		}
@@ -185,7 +183,7 @@ func (j *joiner) nextLookupTimeout() time.Duration {
 	if isFirst && hasAddrs {
 		return startLookupTimeout
 	}
-	return resolver.Timeout
+	return netx.LookupTimeout
 }
 
 // joinAt joins at an address, which exchanges the full state with the node there. It waits until no
@@ -288,7 +286,7 @@ func (j *joiner) setWaiting(alone bool, err error) {
 // intervals, and when the error changes.
 type waitLog struct {
 	lastText string
-	message  throttle.Throttle
+	message  loops.Throttle
 	interval time.Duration
 }
 
@@ -298,7 +296,7 @@ func (w *waitLog) shouldLog(text string, now time.Time) bool {
 	case text != w.lastText && w.message.Allow(now, minLogInterval):
 		w.interval = firstLogInterval
 	case w.message.Allow(now, w.interval):
-		w.interval = backoff.Next(w.interval, firstLogInterval, maxLogInterval)
+		w.interval = loops.NextBackoff(w.interval, firstLogInterval, maxLogInterval)
 	default:
 		return false
 	}

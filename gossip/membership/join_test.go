@@ -13,7 +13,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
-	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 )
 
 func TestSeedIsThisNode(t *testing.T) {
@@ -67,7 +67,7 @@ func TestSeedIsFoundAtTheThirdNameServer(t *testing.T) {
 		b := start(t, membership.Config{
 			Node: "b", Transport: net.Host(hostAddr(1)).Transport(7946), Join: []string{"a.example"},
 			Resolve: func(ctx context.Context, _ string) ([]netip.Addr, error) {
-				if !sleep.For(ctx, 10*time.Second+time.Millisecond) {
+				if !loops.Sleep(ctx, 10*time.Second+time.Millisecond) {
 					return nil, ctx.Err()
 				}
 				return []netip.Addr{netip.MustParseAddr(hostAddr(0))}, nil
@@ -98,7 +98,7 @@ func TestFirstSeedCheckWaitsForASlowName(t *testing.T) {
 		b := start(t, membership.Config{
 			Node: "b", Transport: net.Host(hostAddr(2)).Transport(7946), Join: []string{"mesh.example", hostAddr(1)},
 			Resolve: func(ctx context.Context, _ string) ([]netip.Addr, error) {
-				if !sleep.For(ctx, 5*time.Second) { // the first name server is down
+				if !loops.Sleep(ctx, 5*time.Second) { // the first name server is down
 					return nil, ctx.Err()
 				}
 				return []netip.Addr{netip.MustParseAddr(hostAddr(0))}, nil

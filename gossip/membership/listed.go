@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/loops/backoff"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 )
 
 // Limits of joinListed. The first check does more, because a new node waits for its result.
@@ -86,7 +86,7 @@ func (j *joiner) liveAddrs() map[netip.AddrPort]bool {
 func (j *joiner) recordAttempt(t target, err error) {
 	a := j.attempts[t.addr]
 	a.source, a.joined = t.source, err == nil
-	a.at, a.pause = time.Now(), backoff.Next(a.pause, seedCheckInterval, maxRejoinPause)
+	a.at, a.pause = time.Now(), loops.NextBackoff(a.pause, seedCheckInterval, maxRejoinPause)
 	if a.joined {
 		a.refusal = nil
 	} else if isRefusal(err) {

@@ -11,8 +11,7 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/edgeproxy/edgeproxy/internal/system/hostaddr"
-	"github.com/edgeproxy/edgeproxy/internal/system/resolver"
+	"github.com/edgeproxy/edgeproxy/internal/netx"
 )
 
 // maxAddrsPerSeed limits the routes that each check of the advertised address looks up. A name may list every node.
@@ -54,7 +53,7 @@ func (p *Pool) rememberSeed(s seed, addrs []netip.Addr) {
 // resolve looks up all seeds at the same time. It returns their addresses, and an error for each
 // seed that has none.
 func (j *joiner) resolve(ctx context.Context, seeds []seed) (targets []target, errs []error) {
-	ctx, cancel := context.WithTimeout(ctx, resolver.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, netx.LookupTimeout)
 	defer cancel()
 	addrs, lookupErrs := make([][]netip.Addr, len(seeds)), make([]error, len(seeds))
 	var wg sync.WaitGroup
@@ -144,5 +143,5 @@ func (p *Pool) isSelf(a netip.AddrPort) bool {
 	case p.cfg.Transport != nil || a.Port() != bound.Port() || !bound.Addr().IsUnspecified():
 		return false
 	}
-	return a.Addr().IsLoopback() || slices.Contains(hostaddr.Local(), a.Addr())
+	return a.Addr().IsLoopback() || slices.Contains(netx.LocalAddrs(), a.Addr())
 }

@@ -8,7 +8,7 @@ import (
 	"os"
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/internal/system/atomicfile"
+	"github.com/edgeproxy/edgeproxy/internal/disk"
 )
 
 // maxSnapshotSize is enough for more than 10,000 members.
@@ -46,7 +46,7 @@ func (f *snapshotFile) save(members []Member) error {
 	if bytes.Equal(b.Bytes(), f.savedContent) {
 		return nil
 	}
-	err := atomicfile.Write(f.path, b.Bytes(), 0o600)
+	err := disk.WriteFile(f.path, b.Bytes(), 0o600)
 	if err == nil {
 		f.savedContent, f.failed = b.Bytes(), false
 		return nil

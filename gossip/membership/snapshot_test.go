@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // A restarted node finds the others by its snapshot, after a crash and after Leave.

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/system/sockopt"
+	"github.com/edgeproxy/edgeproxy/internal/sys"
 	"github.com/hashicorp/memberlist"
 )
 
@@ -162,8 +162,8 @@ func (s *socketTransport) DialTimeout(addr string, timeout time.Duration) (net.C
 		}
 	})
 	// Small segments cost these short exchanges little, and pass a path that drops large packets.
-	d := net.Dialer{ControlContext: sockopt.LimitSegments}
-	return d.DialContext(sockopt.WithSmallSegments(ctx), "tcp", s.dialAddr(addr))
+	d := net.Dialer{ControlContext: sys.LimitSegments}
+	return d.DialContext(sys.WithSmallSegments(ctx), "tcp", s.dialAddr(addr))
 }
 
 func (s *socketTransport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {

@@ -288,7 +288,7 @@ func (p *pop) cell(id string) crdt.Cell {
 // commitTime is how long a local write takes until it has a timestamp: a transaction and Fold.
 const commitTime = 10 * time.Millisecond
 
-// knownKeys has the keys with which POPs were first seen, as in node/internal/members/peers.
+// knownKeys has the keys with which POPs were first seen, as in gossip/peers.
 type knownKeys struct {
 	store  *store
 	write  func(crdt.Key, string, crdt.Value) crdt.Record

@@ -18,7 +18,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/rs/zerolog"
 	"go.uber.org/goleak"
 )
@@ -63,7 +63,7 @@ func simulate(t *testing.T, cfg memnet.Config, f func(sim *simulation)) {
 	t.Logf("seed %d", *seed)
 	dir := t.TempDir()
 	realStart := time.Now()
-	virtualtime.Test(t, func(t *testing.T) {
+	testkit.InVirtualTime(t, func(t *testing.T) {
 		cfg.Seed = *seed
 		sim := &simulation{t: t, net: memnet.New(cfg), dir: dir, random: rand.New(rand.NewPCG(*seed, 7))}
 		virtualStart := time.Now()

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/rs/zerolog"
 )
@@ -122,7 +122,7 @@ func TestNoHTTP(t *testing.T) {
 // TestTCP: real sockets, IPv4 and IPv6; one that nobody listens on.
 func TestTCP(t *testing.T) {
 	c := New(Config{}, zerolog.Nop())
-	for _, on := range []string{testhost.New() + ":0", "[::1]:0"} {
+	for _, on := range []string{testkit.NewHost() + ":0", "[::1]:0"} {
 		ln, err := net.Listen("tcp", on)
 		if err != nil {
 			t.Fatal(err)

@@ -5,9 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/checkerror"
-	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
-	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -23,7 +21,7 @@ type busyPeriod struct {
 // checkPatiently is check, but waits for a backend that is busy. If isExcused is true, err says nothing about it.
 func (c *Checker) checkPatiently(ctx context.Context, b *backend) (redirect string, isExcused bool, err error) {
 	redirect, err = c.check(ctx, b.Target)
-	if c.busy != nil && errors.Is(err, checkerror.ErrTimeout) {
+	if c.busy != nil && errors.Is(err, ErrTimeout) {
 		if left := c.jobTimeLeft(b); left > 0 && c.isListening(ctx, b.Target) {
 			redirect, isExcused, err = c.awaitJob(ctx, b, left)
 		}
@@ -55,7 +53,7 @@ func (c *Checker) awaitJob(ctx context.Context, b *backend, timeout time.Duratio
 	defer cancel()
 	c.checks.Go(func() {
 		defer cancel()
-		for sleep.For(ctx, max(b.Check.Interval, minInterval)) {
+		for loops.Sleep(ctx, max(b.Check.Interval, minInterval)) {
 			if !c.isStillBusy(ctx, b) {
 				return
 			}
@@ -65,14 +63,14 @@ func (c *Checker) awaitJob(ctx context.Context, b *backend, timeout time.Duratio
 	patient.Check.Timeout = timeout
 	redirect, err = c.check(ctx, patient)
 	hasGivenUp := err != nil && ctx.Err() != nil
-	return redirect, hasGivenUp || errors.Is(err, checkerror.ErrTimeout), err
+	return redirect, hasGivenUp || errors.Is(err, ErrTimeout), err
 }
 
 func (c *Checker) addRunning(b *backend, n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	b.lane.running += n
-	wakeup.Send(c.wakeup)
+	loops.Wake(c.wakeup)
 }
 
 func (c *Checker) isStillBusy(ctx context.Context, b *backend) bool {

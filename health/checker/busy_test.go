@@ -10,8 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/dialer/dialertest"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/rs/zerolog"
 )
@@ -37,7 +36,7 @@ func (w *worker) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	near, far := dialertest.Pipe()
+	near, far := testkit.Pipe()
 	go func() {
 		defer far.Close()
 		if _, err := http.ReadRequest(bufio.NewReader(far)); err != nil {
@@ -62,7 +61,7 @@ func (w *worker) failBetweenJobs() {
 
 // withWorkers checks n backends that all behave like w.
 func withWorkers(t *testing.T, n int, test func(t *testing.T, c *Checker, w *worker)) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testkit.InVirtualTime(t, func(t *testing.T) {
 		w := &worker{jobEnds: make(chan string)}
 		c := New(Config{Dial: w.dial, Busy: w.busy}, zerolog.Nop())
 		for i := range n {

@@ -11,8 +11,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/health"
-	"github.com/edgeproxy/edgeproxy/internal/dialer/dialertest"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/rs/zerolog"
 	"go.uber.org/goleak"
@@ -47,7 +46,7 @@ func (n *network) dial(ctx context.Context, _, addr string) (net.Conn, error) {
 		return nil, &net.OpError{Op: "dial", Err: err}
 	}
 	time.Sleep(time.Millisecond) // of virtual time
-	a, b := dialertest.Pipe()
+	a, b := testkit.Pipe()
 	b.Close()
 	return a, nil
 }
@@ -70,7 +69,7 @@ func target(i int) Target {
 
 // during runs the checker in virtual time while do looks on.
 func during(t *testing.T, do func(c *Checker, n *network)) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testkit.InVirtualTime(t, func(t *testing.T) {
 		n := &network{err: map[string]error{}, dials: map[string][]time.Time{}}
 		c := New(Config{Dial: n.dial}, zerolog.Nop())
 		ctx, cancel := context.WithCancel(t.Context())

@@ -15,8 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/checkerror"
-	"github.com/edgeproxy/edgeproxy/internal/dialer"
+	"github.com/edgeproxy/edgeproxy/proxy/dialer"
 )
 
 // A socket that is closed with unread data sends a reset, which servers log as an error. So a check
@@ -101,7 +100,7 @@ func (c *Checker) checkHTTP(ctx context.Context, t Target) (redirect string, err
 		return "", err
 	}
 	if resp.StatusCode < t.Check.From || resp.StatusCode >= t.Check.Below {
-		return "", checkerror.Status{Code: resp.StatusCode, HasRetryAfter: resp.Header["Retry-After"] != nil}
+		return "", StatusError{Code: resp.StatusCode, HasRetryAfter: resp.Header["Retry-After"] != nil}
 	}
 	to, err := url.Parse(resp.Header.Get("Location"))
 	if err != nil || resp.StatusCode/100 != 3 || t.Check.From >= http.StatusMultipleChoices {
@@ -135,7 +134,7 @@ func (c *Checker) send(ctx context.Context, t Target, req *http.Request) (*http.
 	}
 	resp, err := transport.RoundTrip(req.WithContext(context.WithValue(ctx, connectKey{}, connect)))
 	if err != nil && isConnected.Load() {
-		return nil, checkerror.Broken{Cause: err}
+		return nil, BrokenError{Cause: err}
 	}
 	return resp, err
 }

@@ -6,8 +6,6 @@ import (
 	"errors"
 	"io"
 	"os"
-
-	"github.com/edgeproxy/edgeproxy/internal/checkerror"
 )
 
 // maxResponseBytes is how much a TCP check reads to find its expected text.
@@ -40,7 +38,7 @@ func readUntil(r io.Reader, text []byte) (err error) {
 		case err != nil && size == 0:
 			return err
 		case err != nil || size == len(response):
-			return checkerror.ErrMismatch
+			return ErrMismatch
 		}
 		var n int
 		n, err = r.Read(response[size:])

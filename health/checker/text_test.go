@@ -7,7 +7,6 @@ import (
 	"testing"
 	"testing/iotest"
 
-	"github.com/edgeproxy/edgeproxy/internal/checkerror"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/rs/zerolog"
 )
@@ -16,10 +15,10 @@ func TestExpectedTextMayArriveInParts(t *testing.T) {
 	filler := strings.Repeat(".", maxResponseBytes-len("PONG"))
 	for response, want := range map[string]error{
 		"+PONG\r\n":      nil,
-		"pong":           checkerror.ErrMismatch,
+		"pong":           ErrMismatch,
 		"":               io.EOF,
 		filler + "PONG":  nil,
-		filler + ".PONG": checkerror.ErrMismatch,
+		filler + ".PONG": ErrMismatch,
 	} {
 		r := iotest.DataErrReader(iotest.OneByteReader(strings.NewReader(response)))
 		if got := readUntil(r, []byte("PONG")); got != want {

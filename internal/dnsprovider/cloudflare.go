@@ -11,7 +11,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/internal/system/publicroots"
+	"github.com/edgeproxy/edgeproxy/internal/netx"
 	"github.com/libdns/cloudflare"
 	"github.com/libdns/libdns"
 )
@@ -37,7 +37,7 @@ func newCloudflare(token string, transport http.RoundTripper) Client {
 }
 
 func publicTransport() *http.Transport {
-	return &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: publicroots.Pool()},
+	return &http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: &tls.Config{RootCAs: netx.PublicRoots()},
 		TLSHandshakeTimeout: callTimeout, IdleConnTimeout: callTimeout, MaxResponseHeaderBytes: maxResponse}
 }
 

@@ -85,18 +85,18 @@ func (l *appRules) add(rule *mesh.ClientRule) {
 	case !n.IsValid():
 		put(&l.all)
 	case n.Bits() == 0:
-		put(&l.families[familyIndex(n.Addr())])
+		put(&l.families[ruleFamilyIndex(n.Addr())])
 	default:
 		known := l.networks[n]
 		put(&known)
 		l.networks[n] = known
-		if lengths := &l.lengths[familyIndex(n.Addr())]; !slices.Contains(*lengths, n.Bits()) {
+		if lengths := &l.lengths[ruleFamilyIndex(n.Addr())]; !slices.Contains(*lengths, n.Bits()) {
 			*lengths = append(*lengths, n.Bits())
 		}
 	}
 }
 
-func familyIndex(a netip.Addr) int {
+func ruleFamilyIndex(a netip.Addr) int {
 	if a.Is4() {
 		return 0
 	}
@@ -177,8 +177,8 @@ func (r *Rules) DeniesByDefault(client netip.Addr, app string) bool {
 // broadRule returns the rule for the client's address family, or else that for all clients, or nil.
 func broadRule(lists [2]*appRules, client netip.Addr) *mesh.ClientRule {
 	for _, l := range lists {
-		if l != nil && l.families[familyIndex(client)] != nil {
-			return l.families[familyIndex(client)]
+		if l != nil && l.families[ruleFamilyIndex(client)] != nil {
+			return l.families[ruleFamilyIndex(client)]
 		}
 	}
 	for _, l := range lists {
@@ -195,7 +195,7 @@ func (l *appRules) longestMatch(client netip.Addr, above int) (*mesh.ClientRule,
 	if l == nil {
 		return nil, 0
 	}
-	for _, bits := range l.lengths[familyIndex(client)] {
+	for _, bits := range l.lengths[ruleFamilyIndex(client)] {
 		if bits <= above {
 			break
 		}

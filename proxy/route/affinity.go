@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 // Key identifies the connections that go to the same backend: those of one client address
@@ -56,7 +56,7 @@ type Affinity struct {
 	ttl         atomic.Int64
 	apps        atomic.Pointer[map[string]time.Duration] // apps with their own TTL
 	shards      [affinityShards]affinityShard
-	keys        *affinitykey.Table
+	keys        *affinity.Table
 }
 
 type affinityShard struct {
@@ -81,15 +81,15 @@ func NewAffinity(ttl time.Duration, limit int) *Affinity {
 	a := &Affinity{seed: maphash.MakeSeed(), maxPerShard: limit / used, usedShards: uint64(used)}
 	a.apps.Store(&map[string]time.Duration{})
 	a.SetTTL(ttl)
-	a.keys = affinitykey.NewTable(limit/bindingsPerKey, appTTLs{a})
+	a.keys = affinity.NewTable(limit/bindingsPerKey, appTTLs{a})
 	return a
 }
 
 // Keys returns the bindings of the option affinity_key, for the POP that shares them. They have the same TTLs, and
 // count in Len and Sweep.
-func (a *Affinity) Keys() *affinitykey.Table { return a.keys }
+func (a *Affinity) Keys() *affinity.Table { return a.keys }
 
-// appTTLs implements affinitykey.TTLs.
+// appTTLs implements affinity.TTLs.
 type appTTLs struct{ affinity *Affinity }
 
 func (t appTTLs) TTLOf(app string) time.Duration {

@@ -8,9 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/randomrows"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 )
 
 // describe returns all that picks read in a table, apart from the slots.
@@ -25,7 +24,7 @@ func (t *Table) describe() string {
 				p.settings, p.trustDownBefore.Load() == trustAlways, t.target(b.ID).Slot == t.estimate.slots.find(b.ID))
 		}
 	}
-	for _, app := range randomrows.Apps {
+	for _, app := range meshtest.Apps {
 		write("app "+app, t.apps.Get(app))
 	}
 	write("all", t.backendsOf(""))
@@ -53,15 +52,15 @@ func TestTableThatFollowsDifferencesEqualsANewOne(t *testing.T) {
 	followed, verdicts := NewRouter(NewAffinity(0, 1)), map[string]HealthStatus{}
 	var needs leaseNeeds
 	followed.SetLargeMesh(true)
-	for step := range randomrows.Steps(t, 1000) {
+	for step := range meshtest.RandomSteps(t, 1000) {
 		followed.Update(withPOPBackend(step.Followed), noon)
-		id := randomrows.IDs[step.Random.IntN(len(randomrows.IDs))]
+		id := meshtest.IDs[step.Random.IntN(len(meshtest.IDs))]
 		verdicts[id] = HealthStatus{Backend: id, Down: step.Random.IntN(2) == 0}
 		fresh := NewRouter(NewAffinity(0, 1))
 		fresh.SetLargeMesh(true)
 		fresh.Update(withPOPBackend(step.Fresh), noon)
 		for _, r := range []*Router{followed, fresh} {
-			for _, id := range randomrows.IDs {
+			for _, id := range meshtest.IDs {
 				r.Judge([]HealthStatus{{Backend: id, Down: verdicts[id].Down}}, noon)
 			}
 		}
@@ -83,9 +82,9 @@ func TestTableThatFollowsDifferencesEqualsANewOne(t *testing.T) {
 func TestExclusionsAreThoseOfLoad(t *testing.T) {
 	r, seq, kinds := NewRouter(NewAffinity(0, 1)), uint64(0), map[Exclusion]bool{}
 	var held []Choice
-	for step := range randomrows.Steps(t, 3000) {
+	for step := range meshtest.RandomSteps(t, 3000) {
 		r.Update(step.Followed, noon)
-		id, isOn := randomrows.IDs[step.Random.IntN(len(randomrows.IDs))], step.Random.IntN(2) == 0
+		id, isOn := meshtest.IDs[step.Random.IntN(len(meshtest.IDs))], step.Random.IntN(2) == 0
 		switch target := r.table.Load().target(id); step.Random.IntN(5) {
 		case 0:
 			r.Judge([]HealthStatus{{Backend: id, Down: isOn}}, noon)
@@ -108,7 +107,7 @@ func TestExclusionsAreThoseOfLoad(t *testing.T) {
 			}
 		}
 		want := map[string]Exclusion{}
-		for _, b := range backendlist.Of(step.Followed.Backends) {
+		for _, b := range meshtest.Backends(step.Followed.Backends) {
 			if _, _, why := r.Load(&b, noon); why != Included && b.Routable() {
 				want[b.ID], kinds[why] = why, true
 			}

@@ -7,12 +7,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
-	"github.com/edgeproxy/edgeproxy/internal/replicas"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
-// This file gathers the facts from which affinitykey.Choose decides.
+// This file gathers the facts from which affinity.Choose decides.
 
 // maxLateness is the age of a binding up to which its clients wait for a backend that this POP lacks. That may never come,
 // so another backend serves them afterwards. The key stays all the same.
@@ -31,22 +30,22 @@ type KeySource interface {
 func (r *Router) SetKeySource(source KeySource) { r.keySource = source }
 
 // choose decides for a key without a working backend, and reports whether any backend works.
-func (k *keySearch) choose() (d affinitykey.Decision, hasWorking bool) {
-	f := affinitykey.Facts{Hash: k.key.Hash, Remembered: k.remembered(), LacksNews: k.awaitsTable() || k.awaitsBackend()}
+func (k *keySearch) choose() (d affinity.Decision, hasWorking bool) {
+	f := affinity.Facts{Hash: k.key.Hash, Remembered: k.remembered(), LacksNews: k.awaitsTable() || k.awaitsBackend()}
 	if k.bound != "" {
 		row := rowOf(k.table.Snapshot, k.bound)
 		f.HasLost = !k.skipsFull && k.asked.Key != 0 // an address seldom comes to two POPs at once, so it stays near
 		if row != nil {
-			f.Lost = affinitykey.Backend{ID: k.bound, Region: string(row.Region), Capacity: row.Capacity()}
+			f.Lost = affinity.Backend{ID: k.bound, Region: string(row.Region), Capacity: row.Capacity()}
 			f.HasFailed = !isTakenOut(row)
 		}
 	}
-	f.Candidates, hasWorking = k.appendCandidates(make([]affinitykey.Candidate, 0, 16))
-	return affinitykey.Choose(f), hasWorking
+	f.Candidates, hasWorking = k.appendCandidates(make([]affinity.Candidate, 0, 16))
+	return affinity.Choose(f), hasWorking
 }
 
 // appendCandidates appends the backends that can take the key. Only a new key looks at their load.
-func (k *keySearch) appendCandidates(all []affinitykey.Candidate) (_ []affinitykey.Candidate, hasWorking bool) {
+func (k *keySearch) appendCandidates(all []affinity.Candidate) (_ []affinity.Candidate, hasWorking bool) {
 	p := k.table.backendsFor(k.query)
 	if p == nil {
 		return nil, false
@@ -69,8 +68,8 @@ func (k *keySearch) appendCandidates(all []affinitykey.Candidate) (_ []affinityk
 			if (isNew || k.skipsFull) && t.isFullInMesh() {
 				continue
 			}
-			all = append(all, affinitykey.Candidate{
-				Backend:  affinitykey.Backend{ID: t.Backend.ID, Region: string(g.region), Capacity: t.capacity},
+			all = append(all, affinity.Candidate{
+				Backend:  affinity.Backend{ID: t.Backend.ID, Region: string(g.region), Capacity: t.capacity},
 				Distance: distance, IsCrowded: t.connections(&k.s) > loadFactor*usual*t.capacity+loadMargin,
 			})
 		}
@@ -153,10 +152,10 @@ func rowOf(snap *mesh.Snapshot, id string) *mesh.Backend {
 	if b, ok := snap.Backend(id); ok {
 		return b
 	}
-	if row, _, isReplica := replicas.ParseID(id); isReplica {
+	if row, _, isReplica := mesh.ParseReplicaID(id); isReplica {
 		id = row
 	}
-	if b, ok := replicas.Sample(snap, id); ok {
+	if b, ok := mesh.SampleBackend(snap, id); ok {
 		return b
 	}
 	b, _, _ := snap.LeftOut(id)

@@ -6,16 +6,15 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/sticky"
+	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 // learn gives room 0 the binding of another POP.
 func (p *keyedPOP) learn(backend string, at time.Time) {
-	b := affinitykey.Binding{Backend: backend, Rank: at.UnixMilli(), LastUse: p.now.UnixNano()}
-	p.keys.Merge(affinitykey.Entry{Key: affinitykey.Key{Service: "web", Hash: roomQuery(0).Key}, Binding: b}, p.now)
+	b := affinity.Binding{Backend: backend, Rank: at.UnixMilli(), LastUse: p.now.UnixNano()}
+	p.keys.Merge(affinity.Entry{Key: affinity.Key{Service: "web", Hash: roomQuery(0).Key}, Binding: b}, p.now)
 }
 
 func TestKeyLeavesAMissingBackendOnlyIfThatHasGone(t *testing.T) {
@@ -76,7 +75,7 @@ func TestKeyLeavesAMissingBackendOnlyIfThatHasGone(t *testing.T) {
 func TestRequestWhoseWaitIsOverLeavesItsKeyAtALateBackend(t *testing.T) {
 	p, q := newKeyedPOP(time.Hour, nil, "web-1"), roomQuery(0)
 	p.learn("web-9", p.now)
-	c := p.PickSession(q, sticky.Session{}, p.now, 0)
+	c := p.PickSession(q, affinity.Session{}, p.now, 0)
 	if c.Backend == nil {
 		t.Fatalf("the request gets %+v", c)
 	}
@@ -89,10 +88,10 @@ func TestRequestWhoseWaitIsOverLeavesItsKeyAtALateBackend(t *testing.T) {
 func TestKeyThatLosesItsBackendStaysInThatRegion(t *testing.T) {
 	p := newKeyedPOP(time.Hour, nil, fourBackends...)
 	snap := *p.Snapshot()
-	backendlist.Edit(&snap.Backends, func(all []mesh.Backend) { all[0].Region, all[0].Draining, all[1].Region = "us", true, "us" })
+	meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) { all[0].Region, all[0].Draining, all[1].Region = "us", true, "us" })
 	p.Update(&snap, p.now)
 	for room := range 20 {
-		p.keys.Bind(affinitykey.Key{Service: "web", Hash: roomQuery(room).Key}, "", "web-1", p.now)
+		p.keys.Bind(affinity.Key{Service: "web", Hash: roomQuery(room).Key}, "", "web-1", p.now)
 	}
 	if got := slices.Compact(p.visit(20)); !slices.Equal(got, []string{"web-2"}) {
 		t.Errorf("a POP in eu sends the rooms of a backend in us to %v", got)
@@ -103,7 +102,7 @@ func TestAddressThatLosesItsBackendStaysNear(t *testing.T) {
 	p := newKeyedPOP(time.Hour, nil, fourBackends...)
 	snap := *p.Snapshot()
 	snap.Services = slices.Clone(snap.Services)
-	backendlist.Edit(&snap.Backends, func(all []mesh.Backend) { all[0].Region, all[1].Region = "us", "us" })
+	meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) { all[0].Region, all[1].Region = "us", "us" })
 	snap.Services[0].AffinityKey, snap.Services[0].EndConnections = "address", mesh.EndConnections{Down: true, Drained: true}
 	p.Update(&snap, p.now)
 	for i := range byte(20) {
@@ -152,8 +151,8 @@ func TestAffinityCookieBeatsTheHashOnlyIfKeysAreKept(t *testing.T) {
 		reached := map[string]bool{}
 		for _, named := range fourBackends {
 			p, q := newKeyedPOP(ttl, []string{"affinity_key=cookie:room"}, fourBackends...), roomQuery(0)
-			q.KeyToken = sticky.Token("web", named)
-			reached[p.PickSession(q, sticky.Session{Waits: true}, p.now, 1).Backend.ID] = true
+			q.KeyToken = affinity.CookieToken("web", named)
+			reached[p.PickSession(q, affinity.Session{Waits: true}, p.now, 1).Backend.ID] = true
 		}
 		if len(reached) != want {
 			t.Errorf("with a TTL of %s, one key with different cookies reaches %v", ttl, reached)

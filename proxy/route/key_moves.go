@@ -4,16 +4,15 @@ import (
 	"slices"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/proxy/route/internal/findings"
+	"github.com/edgeproxy/edgeproxy/proxy/route/internal/marks"
 )
 
 // If a service ends connections to backends that are down and to those that are drained, its streams also follow their key,
 // unless that is the address.
 
 func followsKeys(s *mesh.Service) bool {
-	return s.EndConnections.Down && s.EndConnections.Drained && s.AffinityKey != string(affinitykey.Address)
+	return s.EndConnections.Down && s.EndConnections.Drained && s.AffinityKey != string(mesh.KeyAddress)
 }
 
 // HasFollowingStreams reports whether any service has streams that follow their key.
@@ -31,7 +30,7 @@ func (r *Router) KeyMovedTo(q Query, from string, now time.Time) (to *mesh.Backe
 	}
 	target := t.target(bound)
 	service, hasService := t.Snapshot.BackendService(q.App)
-	if target == nil || !hasService || !followsKeys(service) || target.Slot.is(findings.Down|findings.Outlier|hangingUp, now) {
+	if target == nil || !hasService || !followsKeys(service) || target.Slot.is(marks.Down|marks.Outlier|hangingUp, now) {
 		return nil, false
 	}
 	app := target.Backend.App
@@ -42,5 +41,5 @@ func (r *Router) KeyMovedTo(q Query, from string, now time.Time) (to *mesh.Backe
 			return nil, false
 		}
 	}
-	return target.Backend, target.Slot.is(findings.FailedConnect|findings.Ejected, now)
+	return target.Backend, target.Slot.is(marks.FailedConnect|marks.Ejected, now)
 }

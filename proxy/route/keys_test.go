@@ -9,10 +9,9 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
-	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/sticky"
-	"github.com/edgeproxy/edgeproxy/proxy/route/internal/findings"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
+	"github.com/edgeproxy/edgeproxy/proxy/route/internal/marks"
 )
 
 // keyedPOP is a POP whose service web has an affinity key. Each backend has two slots, and its app is its id without the
@@ -45,12 +44,12 @@ func (p *keyedPOP) setRowsWithLimit(options []string, hardLimit int64, ids ...st
 }
 
 func roomQuery(room int) Query {
-	return Query{App: "web", Key: affinitykey.Hash(fmt.Sprint(room)), Client: netip.MustParseAddr("192.0.2.1"), Waits: true}
+	return Query{App: "web", Key: mesh.Hash(fmt.Sprint(room)), Client: netip.MustParseAddr("192.0.2.1"), Waits: true}
 }
 
 // hold picks for a request that has waited for a time, and keeps its slot.
 func (p *keyedPOP) hold(room int, waited time.Duration) Choice {
-	return p.PickSession(roomQuery(room), sticky.Session{Waits: true, Waited: waited}, p.now, uint64(room)+uint64(p.now.UnixNano()))
+	return p.PickSession(roomQuery(room), affinity.Session{Waits: true, Waited: waited}, p.now, uint64(room)+uint64(p.now.UnixNano()))
 }
 
 // visit returns the backends of the rooms 0 to n-1, each for a request that ends at once.
@@ -304,9 +303,9 @@ func TestConnectionTakesNoKeyToAFallback(t *testing.T) {
 func TestKeyLeavesABackendThatHangsUpForGood(t *testing.T) {
 	p := newKeyedPOP(time.Hour, nil, fourBackends...)
 	first := p.Slots.Get(p.visit(1)[0])
-	p.markHangingUp(first, findings.Hollow, true)
+	p.markHangingUp(first, marks.Hollow, true)
 	second := p.visit(1)[0]
-	if p.markHangingUp(first, findings.Hollow, false); second == first.ID || p.visit(1)[0] != second {
+	if p.markHangingUp(first, marks.Hollow, false); second == first.ID || p.visit(1)[0] != second {
 		t.Errorf("the key has gone from %s to %s, and is at %s", first.ID, second, p.visit(1)[0])
 	}
 }
@@ -315,8 +314,8 @@ func TestKeyWithoutBindingTakesTheBackendOfItsCookie(t *testing.T) {
 	p := newKeyedPOP(time.Hour, nil, fourBackends...)
 	pick := func(room int, remembered string) (backend string, isAssigned bool) {
 		q := roomQuery(room)
-		q.KeyToken = sticky.Token("web", remembered)
-		c := p.PickSession(q, sticky.Session{Waits: true}, p.now, 0)
+		q.KeyToken = affinity.CookieToken("web", remembered)
+		c := p.PickSession(q, affinity.Session{Waits: true}, p.now, 0)
 		c.Slot.Release(0)
 		return c.Backend.ID, p.KeyBinding(q, p.now).IsAssigned
 	}
@@ -336,7 +335,7 @@ func BenchmarkPickKnownKey(b *testing.B) {
 	p, q := newKeyedPOP(time.Hour, nil, fourBackends...), roomQuery(0)
 	b.ReportAllocs()
 	for b.Loop() {
-		c := p.PickSession(q, sticky.Session{Waits: true}, p.now, 0)
+		c := p.PickSession(q, affinity.Session{Waits: true}, p.now, 0)
 		p.Bind(q, c, p.now)
 		c.Slot.Release(0)
 	}

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/leases"
+	"github.com/edgeproxy/edgeproxy/proxy/route/leases"
 )
 
 // A POP that does not divide a hard limit with all others gets its ceiling from a lender. Package leases does the

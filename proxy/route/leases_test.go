@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
-	"github.com/edgeproxy/edgeproxy/internal/leases"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route/leases"
 )
 
 func limitedBackend(id, app string, region geo.Region, limit int64) mesh.Backend {

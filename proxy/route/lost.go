@@ -3,7 +3,7 @@ package route
 import (
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/proxy/internal/sticky"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 // A client loses its backend if that is ejected, down or disabled. It then stays at its new one, because each move can
@@ -21,7 +21,7 @@ func (a *Affinity) Lost(k Key, now time.Time) (backend string, at time.Time) {
 	s := a.shard(k)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if l := s.bindings[k].lost; l != nil && now.Sub(l.at) < sticky.LostTTL {
+	if l := s.bindings[k].lost; l != nil && now.Sub(l.at) < affinity.LostCookieTTL {
 		return l.backend, l.at
 	}
 	return "", time.Time{}

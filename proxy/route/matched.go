@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
-	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 // A rule of the option match can choose the app of a request (package match). The request then gets that app or the
@@ -23,13 +23,13 @@ type matched struct {
 const unboundService = "\x00"
 
 // matchedSplits returns the splits of the apps that the rules of a service name, or nil.
-func matchedSplits(snap *mesh.Snapshot, way ways.Way) (splits map[string]*split) {
-	for _, r := range ways.ActiveRules(way.Target) {
+func matchedSplits(snap *mesh.Snapshot, way dispatch.Way) (splits map[string]*split) {
+	for _, r := range dispatch.ActiveRules(way.Target) {
 		if splits == nil {
 			splits = map[string]*split{}
 		}
 		if splits[r.App] == nil {
-			splits[r.App] = splitOf(ways.Matched(snap, way, r.App))
+			splits[r.App] = splitOf(dispatch.Matched(snap, way, r.App))
 		}
 	}
 	return splits
@@ -39,7 +39,7 @@ func matchedSplits(snap *mesh.Snapshot, way ways.Way) (splits map[string]*split)
 // tells whether the service has that option.
 func (r *Router) Match(q Query, app, token string, byCookie bool, now time.Time) Query {
 	usual := cmp.Or(r.AppOfToken(q, token, now), r.UsualApp(q, now))
-	beganDiverted := q.Key != 0 && r.keys.Get(affinitykey.Key{Service: q.App, Hash: divertedKey(app, q.Key)}, now) != ""
+	beganDiverted := q.Key != 0 && r.keys.Get(affinity.Key{Service: q.App, Hash: divertedKey(app, q.Key)}, now) != ""
 	isDiverted, hasAffinity := app != usual || beganDiverted, byCookie || r.keys.Keeps(q.App)
 	q.matched = matched{app: app, isDiverted: isDiverted, hashesAddress: isDiverted && hasAffinity}
 	q.Key = q.matched.ownKey(q.Key)

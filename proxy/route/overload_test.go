@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/sticky"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 type overloadSeconds map[string]time.Duration
@@ -15,10 +15,10 @@ func (o overloadSeconds) OverloadedFor(b *mesh.Backend, _ time.Time) time.Durati
 }
 
 func TestBoundClientsLeaveAnOverloadedBackend(t *testing.T) {
-	cookie := sticky.Session{ByCookie: true, Waits: true, Token: sticky.Token("web", "web-1")}
+	cookie := affinity.Session{ByCookie: true, Waits: true, Token: affinity.CookieToken("web", "web-1")}
 	for name, c := range map[string]struct {
 		overloads overloadSeconds
-		session   sticky.Session
+		session   affinity.Session
 		want      string
 		spills    bool
 	}{
@@ -44,7 +44,7 @@ func TestBoundClientsOfAnOverloadedBackendStayInItsApp(t *testing.T) {
 		for want, overloads := range map[string]overloadSeconds{app + "-2": {app + "-1": 30}, app + "-1": {app + "-1": 30, app + "-2": 30}} {
 			r := routerWith(t, "eu", []string{"send_to=blue=50,green=50", "fallback=sorry"}, "web-1", "blue-1", "blue-2", "green-1", "green-2", "sorry-1")
 			r.WatchOverloads(overloads)
-			cookie := sticky.Session{ByCookie: true, Waits: true, Token: sticky.Token("web", app+"-1")}
+			cookie := affinity.Session{ByCookie: true, Waits: true, Token: affinity.CookieToken("web", app+"-1")}
 			if got := r.PickSession(webClient, cookie, noon, 1); got.Backend.ID != want {
 				t.Errorf("with the overloads %v, the client of %s-1 gets %s, want %s", overloads, app, got.Backend.ID, want)
 			}
@@ -56,7 +56,7 @@ func TestCookiesStopWaitingForABackendThatStaysFull(t *testing.T) {
 	r := newRouter(snapshot("sa", backend("a", "sa", hard(1)), backend("b", "sa", hard(1))))
 	q := from("BR")
 	q.App = r.PickUnbound(q, Only{Backend: "a"}, nil, noon, 1).Backend.App
-	cookie := sticky.Session{ByCookie: true, Waits: true, Token: sticky.Token(q.App, "a")}
+	cookie := affinity.Session{ByCookie: true, Waits: true, Token: affinity.CookieToken(q.App, "a")}
 	for after := time.Duration(0); after <= rebindAfter; after += time.Second {
 		if moves := r.PickSession(q, cookie, noon.Add(after), 1).Backend != nil; moves != (after == rebindAfter) {
 			t.Fatalf("after %s the cookie moves: %t", after, moves)

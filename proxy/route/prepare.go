@@ -5,9 +5,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
-	"github.com/edgeproxy/edgeproxy/internal/reach"
-	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 )
 
 // A table is made from the one before. Only the apps that a change touches are prepared again, so the change takes time
@@ -48,7 +47,7 @@ func (t *Table) next(snap *mesh.Snapshot, stale map[string]bool, tuning Tuning, 
 		next.demands[region] = t.estimate.demand(AppRegion{"", region})
 	}
 	if !snap.SharesServices(t.Snapshot) {
-		next.services = services{hidden: ways.NotAtDefault(snap, ways.AllApps), elsewhere: ways.NotAtDefault(snap, ""), getsHTTP: ways.HTTPApps(snap),
+		next.services = services{hidden: dispatch.NotAtDefault(snap, dispatch.AllApps), elsewhere: dispatch.NotAtDefault(snap, ""), getsHTTP: dispatch.HTTPApps(snap),
 			byAddress: keyedByAddress(snap), regional: regionalApps(snap), splits: newSplits(snap)}
 	}
 	next.addStaleApps(t, stale)
@@ -144,7 +143,7 @@ func (t *Table) newTarget(b *mesh.Backend, settings appSettings, appSlots int32)
 	return Target{
 		Backend: b, Slot: slots.find(b.ID), capacity: b.Capacity(), weight: uint32(max(b.Weight, 1)),
 		hardLimit: b.HardLimit, meshLimit: b.HardLimit - int64(t.tuning.HardMargin*float64(b.HardLimit)), appSlots: appSlots,
-		strict: slots.strict && b.HardLimit > 0, isCountedAtPOP: reach.IsOnePOP(b.At) && !settings.getsHTTP,
+		strict: slots.strict && b.HardLimit > 0, isCountedAtPOP: mesh.ReachIsOnePOP(b.At) && !settings.getsHTTP,
 	}
 }
 

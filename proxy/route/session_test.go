@@ -4,8 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/occupancy"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/sticky"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 func TestCookieCountsOnlyForBackendsThatGetNewClients(t *testing.T) {
@@ -29,7 +28,7 @@ func TestCookieCountsOnlyForBackendsThatGetNewClients(t *testing.T) {
 			r := routerWith(t, "eu", c.options, "web-1", "web-2", "next-1")
 			r.judge(noon, true, c.down...)
 			r.load(c.cookie, 500)
-			got := r.PickSession(webClient, sticky.Session{ByCookie: true, Token: sticky.Token("web", c.cookie)}, noon, 1)
+			got := r.PickSession(webClient, affinity.Session{ByCookie: true, Token: affinity.CookieToken("web", c.cookie)}, noon, 1)
 			if isNamed := got.Backend != nil && got.Backend.ID == c.cookie; isNamed != c.counts {
 				t.Errorf("picked %+v by %s", got.Backend, got.Reason)
 			}
@@ -40,7 +39,7 @@ func TestCookieCountsOnlyForBackendsThatGetNewClients(t *testing.T) {
 func TestFreeStreamsOfAnotherPOPAreLoadButTakeNoSlot(t *testing.T) {
 	snap := snapshot("sa", backend("a", "sa", hard(3)), backend("b", "sa", hard(3)))
 	self, peer := newRouter(snap), newRouter(snap)
-	peer.Slots.Get("a").AddStreams(occupancy.Streams{Free: 50})
+	peer.Slots.Get("a").AddStreams(Streams{Free: 50})
 	report, _ := peer.Report(new(Reporter), noon)
 	report.POP, report.Seq = "peer", 1
 	self.Learn(report, noon)

@@ -3,8 +3,8 @@ package route
 import (
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/silence"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route/silence"
 )
 
 // Silence is no mark, so picks ignore it. A client that has got a silent backend asks here for another one.

@@ -3,8 +3,8 @@ package route
 import (
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/internal/silence"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route/silence"
 )
 
 func TestAlternativesToASilentBackend(t *testing.T) {

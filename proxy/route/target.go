@@ -19,7 +19,7 @@ type Target struct {
 	appSlots  int32   // the hard limits of its app together, up to manySlots
 	strict    bool    // a connection needs a right
 
-	isCountedAtPOP bool // see ways.IsCountedAtPOP
+	isCountedAtPOP bool // see dispatch.IsCountedAtPOP
 }
 
 const unlimited = math.MaxInt64

@@ -10,13 +10,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
+	"github.com/edgeproxy/edgeproxy/wg"
 	"github.com/rs/zerolog"
 	"github.com/vishvananda/netlink"
 	"golang.zx2c4.com/wireguard/wgctrl"
 	"golang.zx2c4.com/wireguard/wgctrl/wgtypes"
-
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
-	"github.com/edgeproxy/edgeproxy/wg"
 )
 
 func onKernel(n int) func(*Config) {

@@ -5,11 +5,10 @@ import (
 	"testing"
 	"unsafe"
 
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
+	"github.com/edgeproxy/edgeproxy/wg"
 	"golang.org/x/sys/unix"
 	"golang.zx2c4.com/wireguard/tun"
-
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
-	"github.com/edgeproxy/edgeproxy/wg"
 )
 
 // TestOffloads checks that an interface of createTUN has the same segmentation offload and

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/loops/wakeup"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 	"gvisor.dev/gvisor/pkg/tcpip"
 	"gvisor.dev/gvisor/pkg/waiter"
 )
@@ -30,7 +30,7 @@ func (l *stackListener) Accept() (net.Conn, error) {
 	for {
 		ep, queue, terr := l.ep.Accept(nil)
 		if terr == nil {
-			wakeup.Send(l.event) // other calls of Accept wait for the same event
+			loops.Wake(l.event) // other calls of Accept wait for the same event
 			return newStackConn(ep, queue), nil
 		}
 		if _, wouldBlock := terr.(*tcpip.ErrWouldBlock); !wouldBlock {

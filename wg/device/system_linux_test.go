@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"github.com/rs/zerolog"
 	"github.com/vishvananda/netlink"
 )

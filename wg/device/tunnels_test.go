@@ -15,10 +15,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rs/zerolog"
-
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"github.com/edgeproxy/edgeproxy/wg"
+	"github.com/rs/zerolog"
 )
 
 // serveEcho sends back what it receives on every connection, until the test ends.

@@ -19,7 +19,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/serial"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/letsencrypt/pebble/v2/ca"
 	"github.com/letsencrypt/pebble/v2/db"
 	"github.com/letsencrypt/pebble/v2/va"
@@ -69,7 +69,7 @@ func (a *CertAuthority) Start(t *testing.T, host string, httpPort, tlsPort int, 
 	a.Root = signer.GetRootCert(0).Cert
 	a.Roots.AddCert(a.Root)
 	front := wfe.New(quiet, store, va.New(quiet, httpPort, tlsPort, true, resolver, store), signer, nil, true, false, 0, 0)
-	handler := serial.Handler(front.Handler())
+	handler := testkit.SerialHandler(front.Handler())
 	own := NewCA(t)
 	pair := own.IssueForIP(t, host)
 	var finalized sync.Map // by path: Pebble refuses 5 % of the nonces on purpose, and the POP then repeats its request

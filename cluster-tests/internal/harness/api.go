@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/runtoken"
+	"github.com/edgeproxy/edgeproxy/api/runtoken"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 

@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/mockbackend"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
+	"github.com/edgeproxy/edgeproxy/internal/mockbackend"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
 )
 
 // Row is a row of the table backends, its fields in the order of the columns.
@@ -116,7 +116,7 @@ func StartBackends(t testing.TB, regions ...string) []Row {
 // listener is closed, and POPs that go on checking it disturb no other test.
 func Listen(t testing.TB) *net.TCPListener {
 	t.Helper()
-	return ListenAt(t, testhost.New())
+	return ListenAt(t, testkit.NewHost())
 }
 
 func ListenAt(t testing.TB, host string) *net.TCPListener {
@@ -238,7 +238,7 @@ func ReadAll(c io.Reader) (string, error) {
 func FreeAddress(t testing.TB) string {
 	t.Helper()
 	for {
-		addr := testhost.FreeAddress(t)
+		addr := testkit.FreeAddress(t)
 		if reservePort(t, int(netip.MustParseAddrPort(addr).Port())) {
 			return addr
 		}

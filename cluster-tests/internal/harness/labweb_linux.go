@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // TestWeb runs the commands of deploy/lab.sh, also those of the README, while clients get pages of the app web from every POP.

@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/tempdir"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"go.uber.org/goleak"
 )
 
@@ -74,7 +74,7 @@ func MainOnHost(m *testing.M) {
 }
 
 func runTests(m *testing.M) int {
-	tempdir.InMemory()
+	testkit.TempDirInMemory()
 	dir, err := os.MkdirTemp("", "edgeproxy-cluster-tests-")
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)

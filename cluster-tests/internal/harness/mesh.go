@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // ConvergeTimeout is the time limit for what a mesh should do within a second. It is shorter than the
@@ -93,10 +93,10 @@ func (p *POP) SetEnv(name, value string) { p.Env = append(p.Env, name+"="+value)
 // OwnAddrs returns addresses for gossip and records that a POP keeps over restarts. On Linux they are
 // in 127.0.0.0/8, which is all this machine, so that no other process uses them by chance.
 func OwnAddrs(t testing.TB) (gossip, sync string) {
-	if !testhost.HasMany() {
+	if !testkit.HasManyHosts() {
 		return FreeAddress(t), FreeAddress(t)
 	}
-	host := testhost.New()
+	host := testkit.NewHost()
 	return host + ":7946", host + ":7947"
 }
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // LastRelease is the commit of the release before this one, 1.1. A POP works beside it, and can be rolled back to it.

@@ -14,7 +14,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // sqliteCommand returns a command that runs sqlite3 with args. If sqlite3 is not

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
 )
 
 // StoppableBackend is a backend that can be shut and reopened. While it is shut, its port
@@ -77,7 +77,7 @@ func (d *StoppableBackend) Stop() {
 	d.Mu.Lock()
 	defer d.Mu.Unlock()
 	if d.ln != nil {
-		testhost.StopListening(d.ln)
+		testkit.StopListening(d.ln)
 		d.ln = nil
 	}
 	for c := range d.Open {

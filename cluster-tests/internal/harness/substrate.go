@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/mockbackend"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/testhost"
+	"github.com/edgeproxy/edgeproxy/internal/mockbackend"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
 )
 
 // Substrate runs the POPs of a scenario and causes faults. It belongs to one
@@ -268,13 +268,13 @@ type Loopback struct {
 
 func NewLoopback(t testing.TB, seed uint64, disks bool) *Loopback {
 	l := newLinks(seed)
-	return &Loopback{Processes{t: t, links: l, Host: "127.0.0.1", backendHost: testhost.New(), disks: disks}, newRelays(t, l)}
+	return &Loopback{Processes{t: t, links: l, Host: "127.0.0.1", backendHost: testkit.NewHost(), disks: disks}, newRelays(t, l)}
 }
 
 func (s *Loopback) Refuses(fault string) string {
 	switch fault {
 	case "cut", "delay", "loss":
-		if !testhost.HasMany() {
+		if !testkit.HasManyHosts() {
 			return "loopback has one address here, and relays need one for each POP"
 		}
 	}
@@ -303,7 +303,7 @@ func (s *Loopback) add(m *Mesh) *POP {
 
 func (s *Loopback) Place(p *POP) {
 	s.configurePOP(p)
-	if !testhost.HasMany() {
+	if !testkit.HasManyHosts() {
 		return // the POPs talk directly
 	}
 	if err := s.relays.add(p); err != nil {

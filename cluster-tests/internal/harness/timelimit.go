@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // TimeLimit returns the limit for a time that the product promises, in a test that declares needs.Stopwatch.

@@ -13,7 +13,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 // WGNet is a mesh of POPs with an overlay, and plain devices, each in its own

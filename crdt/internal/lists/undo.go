@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
-	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/mesh/httproute"
 )
 
 // Undo returns the stored text without the changes for whose times isUndone returns true. It returns false if another
@@ -15,7 +15,7 @@ import (
 // were written since stay, and all others return. The result is false only if they do not fit together.
 func (l List) Undo(stored string, changes []Change, isUndone func(crdt.Time) bool) (text string, ok bool) {
 	items, ok := l.split(stored)
-	writtenSince, restoresService := map[routes.Item]bool{}, false
+	writtenSince, restoresService := map[httproute.Item]bool{}, false
 	for _, c := range slices.Backward(slices.SortedFunc(slices.Values(changes), Change.compare)) {
 		if isUndone(c.time) && c.removesService {
 			ok, restoresService = ok && !c.fixesTypo, true // invalid routes have closed the site

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/mesh/httproute"
 )
 
 // Entry is an answer that may be shared. Its exported fields must not be changed. A nil entry serves nothing.
@@ -14,7 +14,7 @@ type Entry struct {
 	Status int
 	Header http.Header
 	Body   []byte
-	Served routes.Served
+	Served httproute.Served
 
 	policy  Policy
 	fetched time.Time // when the app was asked

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/proxy/internal/headername"
+	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
 )
 
 // formOf returns the values of the headers in vary, as one text. Requests with the same text get the same answer.
@@ -30,7 +30,7 @@ func formOf(vary []string, request http.Header) string {
 // spellingsOf returns the sorted names of the headers that an app may take for the one with this name.
 func spellingsOf(name string, h http.Header) (found []string) {
 	for other := range h {
-		if headername.Same(name, other) {
+		if httpmsg.SameName(name, other) {
 			found = append(found, other)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/proxy/internal/headername"
+	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
 )
 
 // Limits. docs/reference/cache.md states them.
@@ -142,7 +142,7 @@ func (a Answer) veto(header string) Reason {
 
 // VariesBy reports whether a request header selects the answer.
 func (p Policy) VariesBy(name string) bool {
-	return slices.ContainsFunc(p.vary, func(v string) bool { return headername.Same(v, name) })
+	return slices.ContainsFunc(p.vary, func(v string) bool { return httpmsg.SameName(v, name) })
 }
 
 // separates reports whether an answer may be kept for each value of these logins. That never holds for a session,

@@ -5,9 +5,9 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
-	"github.com/edgeproxy/edgeproxy/internal/silence"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/silence"
 )
 
 // MaxMoves is how often one client may swap its backend or end a connect early. Then it waits for its timeouts.
@@ -68,7 +68,7 @@ func (m *Monitor) ProvesSilent(ctx context.Context, c *Client) bool {
 	state, began := c.Choice.Slot.Silence(), time.Now()
 	m.Doubt(c, 0, began)
 	for limit := state.Patience() + clockSlack; state.Stage() == silence.InDoubt && time.Since(began) < limit; {
-		if !sleep.For(ctx, Pause(time.Since(began))) {
+		if !loops.Sleep(ctx, Pause(time.Since(began))) {
 			break
 		}
 	}
@@ -82,7 +82,7 @@ func (m *Monitor) Hold(ctx context.Context, c *Client) (_ silence.Action, other 
 		if action, other := m.Decide(c, now); action != silence.Hold {
 			return action, other
 		}
-		if !sleep.For(ctx, Pause(now.Sub(began))) {
+		if !loops.Sleep(ctx, Pause(now.Sub(began))) {
 			break
 		}
 	}

@@ -4,7 +4,7 @@ import (
 	"net"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/silence"
+	"github.com/edgeproxy/edgeproxy/proxy/route/silence"
 )
 
 // GuestWait follows a guest's read while it waits for the header of its response, and aborts it if the link to its home

@@ -8,8 +8,8 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/dialer"
-	"github.com/edgeproxy/edgeproxy/internal/system/sockopt"
+	"github.com/edgeproxy/edgeproxy/internal/sys"
+	"github.com/edgeproxy/edgeproxy/proxy/dialer"
 )
 
 // line is the socket or the link on which a request was sent.
@@ -27,7 +27,7 @@ func (l *line) unanswered() time.Duration {
 	if link := l.link(); link != nil {
 		return link.Unanswered()
 	}
-	return sockopt.Unanswered(dialer.SocketOf(l.conn))
+	return sys.Unanswered(dialer.SocketOf(l.conn))
 }
 
 // keepAsking makes an answer due on a socket whose request was acknowledged: the kernel sends its first keep-alive
@@ -40,7 +40,7 @@ func (l *line) keepAsking(on bool) {
 	if l.isAsked, l.dueAt = on, (time.Time{}); on {
 		idle = time.Second
 	}
-	sockopt.SetKeepIdle(dialer.SocketOf(l.conn), idle)
+	sys.SetKeepIdle(dialer.SocketOf(l.conn), idle)
 }
 
 // unansweredSinceAsked returns for how long an answer has been due, at least. For a socket it needs keepAsking.
@@ -63,7 +63,7 @@ func (l *line) unansweredSinceAsked(now time.Time) time.Duration {
 // Knock is Host.Probe for an address. It resets the connection in the place of the handshake's last packet, so the
 // backend's program does not see it. A refusal is an answer.
 func Knock(ctx context.Context, addr netip.AddrPort) error {
-	conn, err := (&net.Dialer{KeepAlive: -1, Control: sockopt.HalfOpen}).DialContext(ctx, "tcp", addr.String())
+	conn, err := (&net.Dialer{KeepAlive: -1, Control: sys.HalfOpen}).DialContext(ctx, "tcp", addr.String())
 	netErr, isNet := errors.AsType[net.Error](err)
 	switch {
 	case err == nil:

@@ -20,11 +20,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/dialer"
-	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
-	"github.com/edgeproxy/edgeproxy/internal/silence"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/dialer"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/silence"
 )
 
 // maxDoubts is the number of backends that a POP probes at a time. The clients of further ones wait for their timeouts.
@@ -141,7 +141,7 @@ func (m *Monitor) probeUntilAnswered(ctx context.Context, c route.Choice, doubt 
 			m.Host.ProbeFailed(c)
 		}
 		waits.Review(time.Now())
-		if !sleep.For(ctx, step.Pause) || !m.isCurrent(c.Backend) {
+		if !loops.Sleep(ctx, step.Pause) || !m.isCurrent(c.Backend) {
 			doubt.End()
 		}
 	}

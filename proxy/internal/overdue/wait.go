@@ -6,9 +6,9 @@ import (
 	"net"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/loops/ticks"
-	"github.com/edgeproxy/edgeproxy/internal/silence"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route/silence"
 )
 
 // clockSlack is the resolution of the kernel's times.
@@ -81,7 +81,7 @@ func (w *Wait) state() *silence.State { return w.client.Choice.Slot.Silence() }
 
 // tickLater ticks at the moments at which a POP with clients wakes up anyway.
 func tickLater(state *silence.State) {
-	time.AfterFunc(ticks.Until(silence.TickInterval), func() {
+	time.AfterFunc(loops.UntilTick(silence.TickInterval), func() {
 		if state.Waits.Tick(time.Now(), state.Patience()) {
 			tickLater(state)
 		}

@@ -6,25 +6,25 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/sticky"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 var (
 	visitor = route.Query{App: "web", Client: netip.MustParseAddr("203.0.113.7")}
-	browser = sticky.Session{Waits: true}
+	browser = affinity.Session{Waits: true}
 )
 
-func cookieFor(backend string) sticky.Session {
-	return sticky.Session{Waits: true, ByCookie: true, Token: sticky.Token("web", backend)}
+func cookieFor(backend string) affinity.Session {
+	return affinity.Session{Waits: true, ByCookie: true, Token: affinity.CookieToken("web", backend)}
 }
 
-func (p *pop) askAs(t *testing.T, session sticky.Session) <-chan search.Step {
+func (p *pop) askAs(t *testing.T, session affinity.Session) <-chan search.Step {
 	return p.askFor(t.Context(), &search.Goal{Query: visitor, Session: session, Since: time.Now()})
 }
 
 // visit makes a whole request, which must get this backend after about this time.
-func (p *pop) visit(t *testing.T, session sticky.Session, backend string, wait time.Duration) {
+func (p *pop) visit(t *testing.T, session affinity.Session, backend string, wait time.Duration) {
 	t.Helper()
 	began := time.Now()
 	c := (<-p.askAs(t, session)).Choice
@@ -47,7 +47,7 @@ func withBoundVisitor(t *testing.T, test func(*testing.T, *pop)) {
 func TestBrowserWaitsForItsBackendInEachBusyMoment(t *testing.T) {
 	withBoundVisitor(t, func(t *testing.T, p *pop) {
 		for range 5 {
-			p.visit(t, sticky.Session{}, "b", 0) // a program does not wait, and moves no binding
+			p.visit(t, affinity.Session{}, "b", 0) // a program does not wait, and moves no binding
 			time.AfterFunc(time.Second, func() { p.Release(p.a, 0) })
 			p.visit(t, browser, "a", time.Second)
 			<-p.ask(t.Context(), "web", "a")
@@ -102,7 +102,7 @@ func TestRequestsOfAnIdleBackendLeaveTheOrderAlone(t *testing.T) {
 
 func TestShortBusyMomentIsForgotten(t *testing.T) {
 	withBoundVisitor(t, func(t *testing.T, p *pop) {
-		p.visit(t, sticky.Session{}, "b", 0)
+		p.visit(t, affinity.Session{}, "b", 0)
 		time.Sleep(10 * time.Second) // another POP may have made room
 		p.visit(t, browser, "b", 2*time.Second)
 	})

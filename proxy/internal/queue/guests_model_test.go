@@ -7,11 +7,11 @@ import (
 	"slices"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/homes"
-	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/regional"
 )
 
 // setOption gives a POP the rows with or without the option regional_queues.
@@ -28,7 +28,7 @@ func (m *poolMesh) setOption(pop int, isOn bool) {
 
 // switchOption turns the option off and on until ctx ends. Each POP gets the row within two round trips.
 func (m *poolMesh) switchOption(ctx context.Context) {
-	for isOn := !m.isRegional; sleep.For(ctx, m.switchEvery); isOn = !isOn {
+	for isOn := !m.isRegional; loops.Sleep(ctx, m.switchEvery); isOn = !isOn {
 		for pop := range m.pops {
 			m.tasks.Go(func() {
 				time.Sleep(rand.N(2 * m.apart))
@@ -39,7 +39,7 @@ func (m *poolMesh) switchOption(ctx context.Context) {
 }
 
 // visit does what package web does with a guest, at both POPs. It returns false if the request must search again.
-func (m *poolMesh) visit(ctx context.Context, g *homes.Guest, own *search.Goal, work time.Duration) (isServed bool) {
+func (m *poolMesh) visit(ctx context.Context, g *regional.Guest, own *search.Goal, work time.Duration) (isServed bool) {
 	home := slices.IndexFunc(m.routers, func(r *route.Router) bool { return r.Snapshot().Self.Node == g.Home })
 	waited := time.Since(own.Since)
 	g.Depart(time.Now())

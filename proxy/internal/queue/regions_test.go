@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
 const (
@@ -92,7 +92,7 @@ func TestPoolSendsJobsToFarRegionsAsIfTheyWereNear(t *testing.T) {
 }
 
 func TestRegionWithoutBackendsIsServedBesideFloodedOnes(t *testing.T) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testkit.InVirtualTime(t, func(t *testing.T) {
 		p := threeRegions(far, page, 0, 1, 1, 0)
 		p.backends = 2
 		m := p.start(t, &poolResult{})

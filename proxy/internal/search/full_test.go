@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/linkslots"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -31,7 +30,7 @@ func firstStep(router *route.Router, kind search.Kind) search.Step {
 }
 
 func TestFullIsNoAttempt(t *testing.T) {
-	for backends, want := range map[int]int{1: 1, 5: 5, 30: linkslots.MaxAnswers} {
+	for backends, want := range map[int]int{1: 1, 5: 5, 30: route.MaxLinkAnswers} {
 		var s search.Search
 		finder, now, asked := search.NewFinder(routerWithPOP("us-1", backends)), start, map[string]bool{}
 		for {

@@ -4,9 +4,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 type startingPOP struct{}
@@ -27,12 +27,12 @@ func TestClientsThatWaitForNewsOfTheirKey(t *testing.T) {
 		"a request for a late backend":    {late, search.Request, search.WaitForBackend, search.Connect},
 		"a connection for a late backend": {late, search.Connection, search.WaitForBackend, search.Connect},
 	} {
-		affinity, g := route.NewAffinity(time.Hour, 0), goal(c.kind)
-		router := route.NewRouter(affinity)
+		bindings, g := route.NewAffinity(time.Hour, 0), goal(c.kind)
+		router := route.NewRouter(bindings)
 		router.SetKeySource(startingPOP{})
 		router.Update(newRouter(false, "a").Snapshot(), start)
-		affinity.Keys().Bind(affinitykey.Key{Service: "web", Hash: known}, "", "a", start)
-		affinity.Keys().Bind(affinitykey.Key{Service: "web", Hash: late}, "", "b", start)
+		bindings.Keys().Bind(affinity.Key{Service: "web", Hash: known}, "", "a", start)
+		bindings.Keys().Bind(affinity.Key{Service: "web", Hash: late}, "", "b", start)
 		g.Query.Key, g.Session.Waits = c.key, true
 		var s search.Search
 		for i, now := range []time.Time{start, g.Deadline} {
@@ -49,11 +49,11 @@ func TestClientsThatWaitForNewsOfTheirKey(t *testing.T) {
 
 func TestConnectionsThatWaitForNewsAreLimited(t *testing.T) {
 	const unknown, late, limit = 1, 2, 1000
-	affinity, g := route.NewAffinity(time.Hour, 0), goal(search.Connection)
-	router := route.NewRouter(affinity)
+	bindings, g := route.NewAffinity(time.Hour, 0), goal(search.Connection)
+	router := route.NewRouter(bindings)
 	router.SetKeySource(startingPOP{})
 	router.Update(newRouter(false, "a").Snapshot(), start)
-	affinity.Keys().Bind(affinitykey.Key{Service: "web", Hash: late}, "", "b", start)
+	bindings.Keys().Bind(affinity.Key{Service: "web", Hash: late}, "", "b", start)
 	for _, g.Query.Key = range []uint64{unknown, late} {
 		finder, all := search.NewFinder(router), make([]search.Search, limit+1)
 		for i := range limit {

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
@@ -138,7 +138,7 @@ func TestWaitingClientStaysIfAnotherFindsTheBackendBack(t *testing.T) {
 func TestQueuedRequestWaitsOnlyOnceForANearPlace(t *testing.T) {
 	router, g := newRouter(true), goal(search.Request)
 	snap := newRouter(true, "far", "near").Snapshot()
-	backendlist.Edit(&snap.Backends, func(all []mesh.Backend) { all[0].Region, g.Since = "us", start })
+	meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) { all[0].Region, g.Since = "us", start })
 	router.Update(snap, start)
 	router.Slots.Get("near").Rights().Offer(true)
 	var s search.Search

@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/backlog"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/backlog"
 )
 
 // Attempt is one request on its way to one backend by HTTP/1.1.

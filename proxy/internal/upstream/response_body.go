@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"sync/atomic"
 
-	"github.com/edgeproxy/edgeproxy/internal/system/rawio"
+	"github.com/edgeproxy/edgeproxy/internal/sys"
 )
 
 // ResponseBody is the Body of a response by HTTP/1.1. At its end it gives the connection back to the pool.
@@ -54,7 +54,7 @@ func (b *ResponseBody) HasArrived(length int64) bool {
 func (b *ResponseBody) HasReachedSocket(length int64) bool {
 	unread := 0
 	if !b.HasArrived(length) && b.conn.socket != nil {
-		_ = b.conn.socket.Control(func(fd uintptr) { unread = rawio.Unread(int(fd)) }) // if it fails, so does the read
+		_ = b.conn.socket.Control(func(fd uintptr) { unread = sys.Unread(int(fd)) }) // if it fails, so does the read
 	}
 	return length >= 0 && b.HasArrived(max(length-int64(unread), 0))
 }

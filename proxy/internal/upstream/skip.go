@@ -5,7 +5,6 @@ import (
 	"math"
 	"net/http"
 
-	"github.com/edgeproxy/edgeproxy/proxy/internal/http1"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
 )
 
@@ -13,7 +12,7 @@ import (
 // header. It is for a caller that passes the bytes on as they are, and needs to know only where they end.
 func SkipResponse(from io.Reader, method string, onHeader func(*http.Response)) error {
 	limited := &io.LimitedReader{R: from, N: maxAnswerHeader}
-	in, request := http1.NewReader(limited), &http.Request{Method: method}
+	in, request := newHTTP1Reader(limited), &http.Request{Method: method}
 	for {
 		res, err := in.ReadResponse(request)
 		if err != nil {

@@ -3,11 +3,11 @@ package web
 import (
 	"slices"
 
-	"github.com/edgeproxy/edgeproxy/internal/routes"
-	"github.com/edgeproxy/edgeproxy/internal/ways"
+	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
+	"github.com/edgeproxy/edgeproxy/mesh/httproute"
+	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/admission"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/failure"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/httpmsg"
 )
 
 // followRoutes answers the request for maintenance or by a route, or else forwards it.
@@ -23,14 +23,14 @@ func (x *exchange) followRoutes() {
 // refusal returns why the request may not go on, or nil. A preflight has no credentials, so it may get a fixed response instead.
 func (x *exchange) refusal() *failure.Error {
 	x.rules.Ambiguous = x.rules.Ambiguous || slices.ContainsFunc(x.rules.OtherTargets, x.isKeptFrom)
-	maintenance := ways.Maintenance(x.server.cfg.Router.Snapshot(), &x.entry.service, &x.site.service)
+	maintenance := dispatch.Maintenance(x.server.cfg.Router.Snapshot(), &x.entry.service, &x.site.service)
 	why, _ := x.rules.Refusal(x.route.Client.Addr(), x.admittingCountry(), maintenance)
 	switch why {
-	case routes.InMaintenance:
+	case httproute.InMaintenance:
 		return failure.Maintenance
-	case routes.Ambiguous:
+	case httproute.Ambiguous:
 		return failure.Ambiguous
-	case routes.Denied:
+	case httproute.Denied:
 		return failure.Denied
 	}
 	if x.needsPassword() && httpmsg.IsPreflight(x.request) {
@@ -51,7 +51,7 @@ func (x *exchange) refusal() *failure.Error {
 }
 
 // admit applies the rate limits and the logins in own, the decision for this client.
-func (x *exchange) admit(own *routes.Decision, at admission.Stage) *failure.Error {
+func (x *exchange) admit(own *httproute.Decision, at admission.Stage) *failure.Error {
 	check := admission.Check{
 		Result: &x.auth, Request: x.request, Host: x.host, Site: &x.entry.service, Started: x.started,
 		Client: x.route.Client.Addr(), HiddenVisitor: x.hiddenVisitor(), IsRelayed: x.isRelayed, Handshake: &x.client.handshake,

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/affinitykey"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/sticky"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 // No hash leads back to the backend that has assigned a key. So if the key is a cookie, the affinity cookie names that
@@ -16,7 +16,7 @@ import (
 // remembersKey reports whether the affinity cookie names the backend of the request's key. A request that meets a rule
 // of the option match may have a second binding, which must not replace the usual one.
 func (x *outbound) remembersKey() bool {
-	return x.site.keySource.Kind == affinitykey.Cookie && x.rule == nil
+	return x.site.keySource.Kind == mesh.KeyCookie && x.rule == nil
 }
 
 // keyToken returns the value of the request's affinity cookie if that remembers its key, or "".
@@ -24,7 +24,7 @@ func (x *outbound) keyToken() string {
 	if !x.remembersKey() {
 		return ""
 	}
-	return x.affinity.cookies.Token(x.site.cookieName)
+	return x.sticky.cookies.Token(x.site.cookieName)
 }
 
 // rememberKey lets the response set the affinity cookie to the backend of the client's key, unless the client has that
@@ -35,10 +35,10 @@ func (x *outbound) rememberKey(given uint64) {
 	}
 	switch backend := x.backendOfKey(cmp.Or(given, x.goal.Query.Key)); {
 	case backend == "": // the service keeps no bindings
-	case sticky.LeadsTo(x.keyToken(), x.route.App, backend):
-		x.affinity.next = nil // bind may have chosen the backend that has responded
+	case affinity.LeadsTo(x.keyToken(), x.route.App, backend):
+		x.sticky.next = nil // bind may have chosen the backend that has responded
 	default:
-		x.affinity.next = &newCookie{token: sticky.Token(x.route.App, backend)}
+		x.sticky.next = &newCookie{token: affinity.CookieToken(x.route.App, backend)}
 	}
 }
 

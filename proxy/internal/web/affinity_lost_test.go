@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/sticky"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 // browser visits a site with the backends a, b and c. Its page takes as long as its query says.
@@ -125,7 +125,7 @@ func TestWaitingClientStays(t *testing.T) {
 	for name, change := range map[string]func(browser) (undo func()){
 		"both are crowded": func(b browser) func() { return b.crowd("a") },
 		"still away":       func(b browser) func() { b.enableOnly("b", "c"); return func() {} },
-		"after an hour":    func(browser) func() { time.Sleep(sticky.LostTTL); return func() {} },
+		"after an hour":    func(browser) func() { time.Sleep(affinity.LostCookieTTL); return func() {} },
 	} {
 		t.Run(name, func(t *testing.T) {
 			withBrowser(t, func(b browser) {

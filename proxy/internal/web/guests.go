@@ -9,18 +9,17 @@ import (
 	"slices"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/dialer"
-	"github.com/edgeproxy/edgeproxy/internal/homes"
-	"github.com/edgeproxy/edgeproxy/internal/requests"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/dialer"
+	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/failure"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/guest"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/httpmsg"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/upstream"
+	"github.com/edgeproxy/edgeproxy/proxy/requestlog"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/regional"
 )
 
-// With the option regional_queues, a request that leaves its region is a guest (package homes). Its wait at the home is a part
+// With the option regional_queues, a request that leaves its region is a guest (package regional). Its wait at the home is a part
 // of getting its slot. So its backend is known only with the verdict, and the timeout and the option retry begin then.
 
 // mayBeGuest reports whether the request can travel in one piece, and ends with its response.
@@ -43,7 +42,7 @@ func (x *outbound) visitHome(out *http.Request) (hasSlot bool, _ error) {
 		return true, nil
 	}
 	if x.site.retry != nil && x.site.retry.ledger.HasTroubles() { // the home does not know which backends to avoid
-		g.Bind(homes.Named)
+		g.Bind(regional.Named)
 	}
 	x.site.counters.guests.Add(1)
 	x.progress.isQueued.Store(true)
@@ -65,7 +64,7 @@ func (x *outbound) visitHome(out *http.Request) (hasSlot bool, _ error) {
 	default:
 		x.noteReturn("it got no slot at POP " + g.Home)
 	}
-	x.goal.MayBeGuest = verdict.IsFull && g.Binding != homes.Named // otherwise it takes the direct way
+	x.goal.MayBeGuest = verdict.IsFull && g.Binding != regional.Named // otherwise it takes the direct way
 	withdraw(x, x.choice)
 	x.choice = route.Choice{}
 	return false, x.afterLoss(g, out, err)
@@ -74,16 +73,16 @@ func (x *outbound) visitHome(out *http.Request) (hasSlot bool, _ error) {
 // noteReturn records why a guest has no slot. One that waits long returns many times, so equal causes share a line.
 func (x *outbound) noteReturn(cause string) {
 	t, took := &x.trace, time.Since(x.pickedAt)
-	i := slices.IndexFunc(t.givenUp, func(try requests.Try) bool { return try.Cause == cause })
+	i := slices.IndexFunc(t.givenUp, func(try requestlog.Try) bool { return try.Cause == cause })
 	if i < 0 {
-		i, t.givenUp = len(t.givenUp), append(t.givenUp, requests.Try{Backend: x.choice.Backend.ID, Cause: cause})
+		i, t.givenUp = len(t.givenUp), append(t.givenUp, requestlog.Try{Backend: x.choice.Backend.ID, Cause: cause})
 	}
 	t.place += took
-	t.givenUp[i].Took += requests.ToMillis(took)
+	t.givenUp[i].Took += requestlog.ToMillis(took)
 }
 
 // afterLoss returns the error with which a guest without a slot ends, or nil if it can search again. err is that of askHome.
-func (x *outbound) afterLoss(g *homes.Guest, out *http.Request, err error) error {
+func (x *outbound) afterLoss(g *regional.Guest, out *http.Request, err error) error {
 	switch {
 	case x.ctx.Err() != nil:
 		return x.ctx.Err()
@@ -105,11 +104,11 @@ func (x *outbound) afterLoss(g *homes.Guest, out *http.Request, err error) error
 func (x *outbound) mayResend(out *http.Request) bool { return httpmsg.IsSafe(out) && !x.search.Resent }
 
 // askHome returns the verdict on a guest. If that names a backend, it sets x.homeConn.
-func (x *outbound) askHome(g *homes.Guest, out *http.Request) (verdict guest.Verdict, err error) {
+func (x *outbound) askHome(g *regional.Guest, out *http.Request) (verdict upstream.GuestVerdict, err error) {
 	x.site.counters.awaitingHomes.Add(1)
 	defer x.site.counters.awaitingHomes.Add(-1)
 	r := x.describeGuest(g, out)
-	conn, err := x.depart(g, guest.Encode(r, upstream.Message(out, x.body.inMemory)), httpmsg.IsSafe(out))
+	conn, err := x.depart(g, upstream.EncodeGuest(r, upstream.Message(out, x.body.inMemory)), httpmsg.IsSafe(out))
 	if err == nil {
 		timeout := r.MaxWait + 2*r.ConnectTimeout + g.Trip
 		if !x.mayResend(out) { // giving up would fail it, and the link may only stall
@@ -128,21 +127,21 @@ func (x *outbound) askHome(g *homes.Guest, out *http.Request) (verdict guest.Ver
 	return verdict, err
 }
 
-func (x *outbound) describeGuest(g *homes.Guest, out *http.Request) guest.Request {
-	r := guest.Request{
-		App: x.choice.Backend.App, MayMove: g.Binding == homes.Preferred, Method: out.Method, Client: x.route.Client, Local: x.client.local,
+func (x *outbound) describeGuest(g *regional.Guest, out *http.Request) upstream.GuestRequest {
+	r := upstream.GuestRequest{
+		App: x.choice.Backend.App, MayMove: g.Binding == regional.Preferred, Method: out.Method, Client: x.route.Client, Local: x.client.local,
 		Waited: x.pickedAt.Sub(x.goal.Since), MaxWait: g.MaxWait(), ConnectTimeout: x.site.connectTimeout(), JobTime: x.site.jobTime(x.request),
 		FreesStream: x.site.service.FreeStreams && out.Method == http.MethodGet,
 		MayRepeat:   x.mayLeaveSilent(out), HasOtherApp: x.hasOtherApp(),
 	}
-	if g.Binding != homes.Unbound {
+	if g.Binding != regional.Unbound {
 		r.Backend = x.choice.Backend.ID
 	}
 	return r
 }
 
 // depart sends a guest, and returns when the home has acknowledged it. A long one follows the acknowledgement.
-func (x *outbound) depart(g *homes.Guest, message []byte, isSafe bool) (net.Conn, error) {
+func (x *outbound) depart(g *regional.Guest, message []byte, isSafe bool) (net.Conn, error) {
 	var early upstream.Early
 	if len(message) <= upstream.MaxEarly {
 		early, message = upstream.Early{Bytes: message, Safe: isSafe, AnswerBy: x.goal.Deadline}, nil
@@ -160,11 +159,11 @@ func (x *outbound) depart(g *homes.Guest, message []byte, isSafe bool) (net.Conn
 	return conn, nil
 }
 
-func awaitVerdict(ctx context.Context, conn net.Conn, timeout time.Duration) (guest.Verdict, error) {
+func awaitVerdict(ctx context.Context, conn net.Conn, timeout time.Duration) (upstream.GuestVerdict, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	stop := context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(pastDeadline) })
-	verdict, err := guest.ReadVerdict(conn)
+	verdict, err := upstream.ReadGuestVerdict(conn)
 	if !stop() {
 		return verdict, ctx.Err()
 	}
@@ -183,7 +182,7 @@ type viaHome struct{}
 func (viaHome) send(x *outbound, out *http.Request) (*http.Response, error) {
 	attempt := upstream.Attempt{Owner: x, Watch: x.watchHome(out), Request: out, Backend: x.choice.Backend, KeepsSlot: true, IsJob: x.site.isJob(out)}
 	res, err := x.site.kept.Receive(x.ctx, &attempt, x.homeConn)
-	if err == nil && guest.IsSilence(res) && x.mayLeaveSilent(out) {
+	if err == nil && upstream.IsGuestSilence(res) && x.mayLeaveSilent(out) {
 		upstream.Reset(x.homeConn) // so that the home keeps the slot, because the backend may only pause
 		res.Body.Close()
 		return nil, upstream.ErrAbortedAtHome

@@ -5,10 +5,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/homes"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/overdue"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/regional"
 )
 
 func TestGuestNamesItsBackendOnlyIfItIsBound(t *testing.T) {
@@ -17,11 +17,11 @@ func TestGuestNamesItsBackendOnlyIfItIsBound(t *testing.T) {
 	request := &http.Request{Method: http.MethodPost}
 	x := &outbound{inbound: inbound{server: server, site: &Site{server: server}, client: new(Client), request: request},
 		choice: route.Choice{Backend: &mesh.Backend{ID: "web-1", App: "web"}}}
-	for binding, want := range map[homes.Binding]struct {
+	for binding, want := range map[regional.Binding]struct {
 		backend string
 		mayMove bool
-	}{homes.Unbound: {}, homes.Preferred: {"web-1", true}, homes.Named: {"web-1", false}} {
-		if r := x.describeGuest(&homes.Guest{Binding: binding}, request); r.App != "web" || r.Backend != want.backend || r.MayMove != want.mayMove {
+	}{regional.Unbound: {}, regional.Preferred: {"web-1", true}, regional.Named: {"web-1", false}} {
+		if r := x.describeGuest(&regional.Guest{Binding: binding}, request); r.App != "web" || r.Backend != want.backend || r.MayMove != want.mayMove {
 			t.Errorf("with the binding %d, the home gets %+v", binding, r)
 		}
 	}

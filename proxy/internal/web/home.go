@@ -9,11 +9,10 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/backlog"
-	"github.com/edgeproxy/edgeproxy/internal/dialer"
-	"github.com/edgeproxy/edgeproxy/internal/ways"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/guest"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/httpmsg"
+	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
+	"github.com/edgeproxy/edgeproxy/proxy/backlog"
+	"github.com/edgeproxy/edgeproxy/proxy/dialer"
+	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/upstream"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -37,9 +36,9 @@ func (h *Home) Close() { h.close() }
 
 // Serve serves one guest. client ends when its client has left. It returns an error if the response is incomplete.
 func (h *Home) Serve(client context.Context, stream dialer.GuestStream) error {
-	request, message, err := guest.Read(stream)
+	request, message, err := upstream.ReadGuest(stream)
 	if err != nil || h.open.Err() != nil || !h.server.cfg.Router.TakesGuests(request.App) {
-		return guest.WriteVerdict(stream, guest.Verdict{})
+		return upstream.WriteGuestVerdict(stream, upstream.GuestVerdict{})
 	}
 	defer h.server.cfg.Overdue.AddListener()() // a home may have no other
 	began := time.Now()
@@ -49,15 +48,15 @@ func (h *Home) Serve(client context.Context, stream dialer.GuestStream) error {
 	defer cancel()
 	defer context.AfterFunc(h.open, cancel)()
 	backend := v.connect(wait)
-	verdict := guest.Verdict{Waited: time.Since(began)}
+	verdict := upstream.GuestVerdict{Waited: time.Since(began)}
 	if backend == nil {
 		verdict.IsFull = v.search.Attempts() == 0 && verdict.Waited >= request.MaxWait
-		return guest.WriteVerdict(stream, verdict)
+		return upstream.WriteGuestVerdict(stream, verdict)
 	}
 	verdict.Backend = v.choice.Backend.ID
 	var whole bytes.Buffer
 	if err = upstream.WriteProxyHeader(&whole, v.choice.Backend, request.Client, request.Local); err == nil {
-		err = guest.WriteVerdict(stream, verdict)
+		err = upstream.WriteGuestVerdict(stream, verdict)
 	}
 	if err != nil || client.Err() != nil {
 		backend.Close()
@@ -70,7 +69,7 @@ func (h *Home) Serve(client context.Context, stream dialer.GuestStream) error {
 // hosted is a guest at its home.
 type hosted struct {
 	server   *Server
-	request  guest.Request
+	request  upstream.GuestRequest
 	counters *counters
 
 	search       search.Search
@@ -93,7 +92,7 @@ func (v *hosted) connect(ctx context.Context) net.Conn {
 		Kind: search.Request, Unbound: true, Attempts: v.server.Settings().Attempts, Since: now.Add(-r.Waited), Deadline: now.Add(r.MaxWait),
 		Query: v.query(), Only: route.Only{Region: v.server.cfg.Router.Snapshot().Self.Region, Backend: r.Backend},
 	}
-	for v.reserve(ctx, &goal) && ways.TakesGuests(v.choice.Backend) {
+	for v.reserve(ctx, &goal) && dispatch.TakesGuests(v.choice.Backend) {
 		if conn, err := v.dialUnlessSilent(ctx); err == nil {
 			return conn
 		} else if ctx.Err() != nil {
@@ -145,7 +144,7 @@ func (v *hosted) dial(ctx context.Context) (_ net.Conn, err error) {
 func (v *hosted) relay(client context.Context, message []byte, stream dialer.GuestStream, backend net.Conn) error {
 	v.counters.hosted.Add(1)
 	slot, app, hasResponded := v.choice.Slot, v.choice.Backend.App, false
-	err := guest.Relay(client, &v.request, message, stream, backend, v.watch(), func(res *http.Response) {
+	err := upstream.RelayGuest(client, &v.request, message, stream, backend, v.watch(), func(res *http.Response) {
 		hasResponded = true
 		slot.Served()
 		v.turn.Responded()

@@ -5,11 +5,11 @@ import (
 	"net"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/dialer"
-	"github.com/edgeproxy/edgeproxy/internal/silence"
-	"github.com/edgeproxy/edgeproxy/internal/ways"
+	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
+	"github.com/edgeproxy/edgeproxy/proxy/dialer"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/overdue"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/upstream"
+	"github.com/edgeproxy/edgeproxy/proxy/route/silence"
 )
 
 // A home does for its guests what silence.go does for the POP's own requests. It repeats no read itself: the guest's POP
@@ -46,7 +46,7 @@ func (v *hosted) holdIfInDoubt(ctx context.Context) bool {
 		v.moves++
 	}
 	v.pickedAt = time.Now() // the hold is not the backend's time
-	return action != silence.GiveUp && ways.TakesGuests(v.choice.Backend)
+	return action != silence.GiveUp && dispatch.TakesGuests(v.choice.Backend)
 }
 
 // dialWatched connects to the reserved backend. It returns errInterrupted if the guest should leave that.

@@ -5,8 +5,8 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/outlier"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/outlier"
 )
 
 // A job is a POST to a service with the option long_jobs. Its wait says nothing about the backend (progress.go), it keeps

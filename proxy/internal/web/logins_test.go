@@ -9,15 +9,14 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/endpoint"
-	"github.com/edgeproxy/edgeproxy/internal/requests"
-	"github.com/edgeproxy/edgeproxy/internal/routes"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/httproute"
+	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
+	"github.com/edgeproxy/edgeproxy/proxy/requestlog"
 )
 
-func parseRoutes(t *testing.T, text string) routes.List {
-	list, err := routes.Parse(text)
+func parseRoutes(t *testing.T, text string) httproute.List {
+	list, err := httproute.Parse(text)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -43,7 +42,7 @@ func TestLogNamesTheAppOfAFailedLoginServer(t *testing.T) {
 		client.send(get)
 		client.expect(504, 10*time.Second)
 		synctest.Wait()
-		all, _ := requests.ParseQuery(nil, time.Now().Add(time.Second))
+		all, _ := requestlog.ParseQuery(nil, time.Now().Add(time.Second))
 		found, err := r.server.Requests.Search(r.t.Context(), "eu-1", all)
 		if err != nil || len(found.Requests) != 1 || !strings.HasSuffix(found.Requests[0].Cause, "the login server is the app web") {
 			r.t.Errorf("the log has %+v, %v", found, err)
@@ -56,8 +55,8 @@ func TestRedirectToALoginPageKeepsItsHostAndIsNoFailure(t *testing.T) {
 	inBubble(t, mesh.Service{Routes: parseRoutes(t, "/ forward_auth=web/check")}, "", func(r *rig) {
 		r.server.Requests.Configure(r.t.TempDir()+"/requests", time.Hour)
 		snap := *r.router.Snapshot()
-		backendlist.Edit(&snap.Backends, func(all []mesh.Backend) {
-			all[0].Transport = endpoint.Spec{TLS: true, Name: "login.example.com"}.Transport()
+		meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) {
+			all[0].Transport = mesh.TransportSpec{TLS: true, Name: "login.example.com"}.Transport()
 		})
 		r.router.Update(&snap, time.Now())
 		r.app = func(conn net.Conn, _ *http.Request) {
@@ -69,7 +68,7 @@ func TestRedirectToALoginPageKeepsItsHostAndIsNoFailure(t *testing.T) {
 			r.t.Errorf("the redirect leads to %s", got)
 		}
 		synctest.Wait()
-		all, _ := requests.ParseQuery(nil, time.Now().Add(time.Second))
+		all, _ := requestlog.ParseQuery(nil, time.Now().Add(time.Second))
 		found, err := r.server.Requests.Search(r.t.Context(), "eu-1", all)
 		if err != nil || len(found.Requests) != 1 || found.Requests[0].Failed {
 			r.t.Errorf("the log has %+v, %v", found, err)

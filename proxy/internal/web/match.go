@@ -5,12 +5,12 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/internal/match"
-	"github.com/edgeproxy/edgeproxy/internal/outcome"
-	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
+	"github.com/edgeproxy/edgeproxy/mesh/match"
+	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/failure"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/httpmsg"
+	"github.com/edgeproxy/edgeproxy/proxy/outcome"
 )
 
 // matcher has the rules by which the requests of a site choose their app. It is nil without any.
@@ -21,7 +21,7 @@ type matcher struct {
 }
 
 func newMatcher(service *mesh.Service) *matcher {
-	rules := ways.ActiveRules(service)
+	rules := dispatch.ActiveRules(service)
 	if len(rules) == 0 {
 		return nil
 	}
@@ -42,7 +42,7 @@ func (x *exchange) findMatch() *failure.Error {
 	switch cfg, client := &x.server.cfg, x.route.Client.Addr(); {
 	case cfg.Gate.Denies(client, x.rule.App):
 		return failure.Denied
-	case ways.IsInMaintenanceFor(cfg.Router.Snapshot(), x.rule.App, client, x.admittingCountry()):
+	case dispatch.IsInMaintenanceFor(cfg.Router.Snapshot(), x.rule.App, client, x.admittingCountry()):
 		return failure.Maintenance
 	}
 	return nil

@@ -10,10 +10,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/outcome"
-	"github.com/edgeproxy/edgeproxy/internal/outlier"
-	"github.com/edgeproxy/edgeproxy/internal/system/memtune"
+	"github.com/edgeproxy/edgeproxy/internal/memtune"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/outcome"
+	"github.com/edgeproxy/edgeproxy/proxy/route/outlier"
 )
 
 const (

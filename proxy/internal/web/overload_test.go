@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/needs"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 )
 
 const (
@@ -25,7 +25,7 @@ const (
 // limit gives the backend a hard limit, and lets requests wait as by default.
 func (r *rig) limit(hard int64) {
 	snap, settings := *r.router.Snapshot(), *r.server.Settings()
-	backendlist.Edit(&snap.Backends, func(all []mesh.Backend) { all[0].HardLimit, settings.BackendWait = hard, 5*time.Second })
+	meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) { all[0].HardLimit, settings.BackendWait = hard, 5*time.Second })
 	r.router.Update(&snap, time.Now())
 	r.server.Configure(settings)
 }

@@ -10,9 +10,9 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/admission"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/failure"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/httpmsg"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/passwords"
 )
 
 // The responses that the POP makes itself: error pages, refusals, and the redirects and statuses of routes.
@@ -69,7 +69,7 @@ func (x *exchange) answerByRoute(refusal *failure.Error) {
 
 var refusalHeaders = map[*failure.Error]http.Header{
 	failure.Maintenance: {"Retry-After": {"60"}},
-	failure.LoginsBusy:  {"Retry-After": {wholeSeconds(passwords.GuessInterval)}},
+	failure.LoginsBusy:  {"Retry-After": {wholeSeconds(admission.GuessInterval)}},
 }
 
 // relayRefusal sends the client the response by which a login server has refused it.

@@ -7,8 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/outcome"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/failure"
+	"github.com/edgeproxy/edgeproxy/proxy/outcome"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -79,7 +79,7 @@ func (x *outbound) blame(err error) *failure.Error {
 		x.outcomes().AddBreak(w)
 		x.doubt(false)
 	}
-	if slot.SpeaksTLS() || strings.Contains(err.Error(), `"\x15\x03`) { // a TLS alert, as http1.Reader.peekHead quotes it
+	if slot.SpeaksTLS() || strings.Contains(err.Error(), `"\x15\x03`) { // a TLS alert, as upstream.http1Reader.peekHead quotes it
 		return failure.SpeaksTLS
 	}
 	return failure.Broke

@@ -6,17 +6,16 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/internal/routes"
+	"github.com/edgeproxy/edgeproxy/mesh/httproute"
+	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/cache"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/headername"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/httpmsg"
 )
 
 // rewrite applies the routes to the request for the backend.
 func (x *inbound) rewrite(out *http.Request) {
 	h, rules := out.Header, &x.rules
 	maps.DeleteFunc(h, func(name string, _ []string) bool { // some frameworks take their path from these
-		return headername.Same(name, "X-Original-Url") || headername.Same(name, "X-Rewrite-Url")
+		return httpmsg.SameName(name, "X-Original-Url") || httpmsg.SameName(name, "X-Rewrite-Url")
 	})
 	if rules.Strip && (rules.Prefix != "" || rules.Rewrite != "") {
 		_, query, hasQuery := strings.Cut(out.RequestURI, "?")
@@ -42,11 +41,11 @@ func (x *inbound) rewrite(out *http.Request) {
 
 // setHeaders applies headers of routes. A Cache-Control of theirs is only for pages that are worth keeping, and never
 // makes a private one public.
-func (x *inbound) setHeaders(h http.Header, status int, headers []routes.Header) {
+func (x *inbound) setHeaders(h http.Header, status int, headers []httproute.Header) {
 	isPage := status == http.StatusOK || status == http.StatusPartialContent || status == http.StatusNotModified
 	for _, set := range headers {
 		switch {
-		case set.OnlyLimits, x.rules.StandsIn && routes.GivesLifetime(set.Name):
+		case set.OnlyLimits, x.rules.StandsIn && httproute.GivesLifetime(set.Name):
 			addLimits(h, set.Name, set.Value)
 		case set.Name == "Cache-Control" && (!isPage || !set.Adds && cache.WouldPublish(set.Value, h)):
 		case set.Value == "":
@@ -63,10 +62,10 @@ func (x *inbound) setHeaders(h http.Header, status int, headers []routes.Header)
 	}
 }
 
-func (x *inbound) headerValue(h routes.Header) string {
+func (x *inbound) headerValue(h httproute.Header) string {
 	value := h.Value
-	if strings.Contains(value, routes.ClientPlaceholder) {
-		value = strings.ReplaceAll(value, routes.ClientPlaceholder, x.route.Client.Addr().WithZone("").String())
+	if strings.Contains(value, httproute.ClientPlaceholder) {
+		value = strings.ReplaceAll(value, httproute.ClientPlaceholder, x.route.Client.Addr().WithZone("").String())
 	}
-	return strings.ReplaceAll(value, routes.UserPlaceholder, x.auth.User)
+	return strings.ReplaceAll(value, httproute.UserPlaceholder, x.auth.User)
 }

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/dialer"
-	"github.com/edgeproxy/edgeproxy/internal/loops/sleep"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
+	"github.com/edgeproxy/edgeproxy/proxy/dialer"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/upstream"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
@@ -34,7 +34,7 @@ func (x *outbound) hasLostHome(err error) bool {
 // prepareSecondVisit precedes the repeat of a read at the same backend. The read takes the direct way, and may wait for
 // a slot again, because it has given its own back.
 func (x *outbound) prepareSecondVisit() {
-	sleep.For(x.ctx, upstream.ResendPause) // if the request ends meanwhile, so does its next attempt
+	loops.Sleep(x.ctx, upstream.ResendPause) // if the request ends meanwhile, so does its next attempt
 	now := time.Now()
 	x.goal.MayBeGuest, x.goal.Deadline = false, now.Add(x.backendWait(now))
 }

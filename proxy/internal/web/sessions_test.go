@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/sticky"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 const keyTTL = 10 * time.Minute
@@ -104,7 +104,9 @@ func (s *shop) logIn(backend string) (users []user) {
 	return users
 }
 
-func hasAffinityCookie(h http.Header) bool { return slices.ContainsFunc(h["Set-Cookie"], sticky.IsOwn) }
+func hasAffinityCookie(h http.Header) bool {
+	return slices.ContainsFunc(h["Set-Cookie"], affinity.IsOwnCookie)
+}
 
 func TestSessionOutlastsItsBinding(t *testing.T) {
 	for _, byCookie := range []bool{false, true} {
@@ -147,7 +149,7 @@ func TestAffinityCookieNamesTheKeysBackendNotTheResponses(t *testing.T) {
 		s.logIn("b")
 		s.refusing.Store(new("b")) // the rig does not tell the router, so the keys stay
 		h := s.newUser().get("Set-Cookie: SID=0")
-		if want := sticky.Token("web", "b"); h.Get("Server") == "b" || len(h["Set-Cookie"]) != 2 || !strings.Contains(h["Set-Cookie"][1], want) {
+		if want := affinity.CookieToken("web", "b"); h.Get("Server") == "b" || len(h["Set-Cookie"]) != 2 || !strings.Contains(h["Set-Cookie"][1], want) {
 			s.t.Errorf("want the cookie %s from another backend: %v", want, h)
 		}
 	})

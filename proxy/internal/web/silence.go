@@ -6,13 +6,13 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/dialer"
-	"github.com/edgeproxy/edgeproxy/internal/requests"
-	"github.com/edgeproxy/edgeproxy/internal/silence"
-	"github.com/edgeproxy/edgeproxy/proxy/internal/httpmsg"
+	"github.com/edgeproxy/edgeproxy/proxy/dialer"
+	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/overdue"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/upstream"
+	"github.com/edgeproxy/edgeproxy/proxy/requestlog"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/silence"
 )
 
 // A request does not enter a connection to a machine that may be dead, and a read leaves one that is. Package overdue
@@ -137,7 +137,7 @@ func (x *outbound) leaveSilent(err error) (mayRepeat bool) {
 		cause = "POP " + g.Home + " does not answer"
 	}
 	if mayRepeat = !x.search.Resent; mayRepeat { // otherwise the option retry has repeated it meanwhile
-		x.search.Resent, x.trace.repeat, cause = true, "silence", cause+requests.SoRepeated
+		x.search.Resent, x.trace.repeat, cause = true, "silence", cause+requestlog.SoRepeated
 		x.site.counters.silenceRepeats.Add(1)
 	}
 	isMachineLost := x.choice.Slot.Silence().Stage() == silence.Lost || err == upstream.ErrAbortedAtHome

@@ -17,11 +17,11 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
-	"github.com/edgeproxy/edgeproxy/internal/dialer"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/backendlist"
-	"github.com/edgeproxy/edgeproxy/internal/testaids/virtualtime"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 	"github.com/edgeproxy/edgeproxy/proxy/access"
+	"github.com/edgeproxy/edgeproxy/proxy/dialer"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/overdue"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
@@ -63,10 +63,10 @@ func answerOK(conn net.Conn, r *http.Request) {
 
 // inBubble runs a test with a rig whose service has these settings.
 func inBubble(t *testing.T, service mesh.Service, through string, test func(*rig)) {
-	virtualtime.Test(t, func(t *testing.T) {
+	testkit.InVirtualTime(t, func(t *testing.T) {
 		r := &rig{t: t, rested: make(chan struct{}), app: answerOK, affinity: route.NewAffinity(0, 0)}
 		snap := mesh.NewSnapshot(mesh.POP{Node: "eu-1", Region: "eu"}, mesh.Rows{Backends: [][]any{{"a", "web", "eu", "192.0.2.1", int64(80), nil, nil, nil, nil, nil}}}, nil)
-		backendlist.Edit(&snap.Backends, func(all []mesh.Backend) { all[0].Through = through })
+		meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) { all[0].Through = through })
 		router := route.NewRouter(r.affinity)
 		router.Update(snap, time.Now())
 		server := web.NewServer(web.Config{Router: router, Overdue: &overdue.Monitor{Router: router}, Finder: search.NewFinder(router), Dialer: r, Gate: r,

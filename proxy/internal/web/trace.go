@@ -4,10 +4,10 @@ import (
 	"net"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/dialer"
-	"github.com/edgeproxy/edgeproxy/internal/reach"
-	"github.com/edgeproxy/edgeproxy/internal/requests"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/dialer"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/upstream"
+	"github.com/edgeproxy/edgeproxy/proxy/requestlog"
 	"github.com/rs/zerolog"
 )
 
@@ -15,7 +15,7 @@ import (
 type trace struct {
 	via      string // the POP through which the last backend is reached; its region until there is a connection
 	home     string // the POP at which the last attempt has taken its slot as a guest, or ""
-	givenUp  []requests.Try
+	givenUp  []requestlog.Try
 	isStream bool  // the answer may last for days
 	repeats  int32 // attempts that the option retry has added
 
@@ -31,12 +31,12 @@ type trace struct {
 
 // giveUp records why the reserved backend is left for another, or for an error page.
 func (x *outbound) giveUp(cause string) {
-	x.trace.givenUp = append(x.trace.givenUp, requests.Try{Backend: x.route.Backend, Took: requests.ToMillis(time.Since(x.pickedAt)), Cause: cause})
+	x.trace.givenUp = append(x.trace.givenUp, requestlog.Try{Backend: x.route.Backend, Took: requestlog.ToMillis(time.Since(x.pickedAt)), Cause: cause})
 }
 
 // noteCarrier records which POP of a region carries the request's connection. conn may be nil.
 func (x *outbound) noteCarrier(conn net.Conn) {
-	if c, ok := conn.(*upstream.Conn); ok && reach.IsRegion(x.choice.Backend.Through) {
+	if c, ok := conn.(*upstream.Conn); ok && mesh.ReachIsRegion(x.choice.Backend.Through) {
 		x.trace.via = dialer.CarrierOf(c.Conn)
 	}
 }

@@ -6,14 +6,14 @@ import (
 	"strings"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/endpoint"
-	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
+	"github.com/edgeproxy/edgeproxy/internal/human"
+	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 // InspectPort finds out whether a port of 127.0.0.1 is open only at ::1, which some runtimes take for "localhost".
 // Call it only on the machine of the POP.
 func (r *Request) InspectPort() {
-	host, port, _ := endpoint.Split(r.Addr) // it was validated
+	host, port, _ := mesh.SplitEndpoint(r.Addr) // it was validated
 	if host = strings.TrimPrefix(host, "https://"); host != "127.0.0.1" && host != "localhost" {
 		return
 	}
@@ -31,6 +31,6 @@ func accepts(addr string) bool {
 func (p *Plan) warnOfIPv6() {
 	if r := p.request; r.ipv6Addr != "" {
 		p.warnf("nothing listens at %s, but a program listens at %s; if that is your app:\n  edgeproxy backend set %s --addr %s",
-			r.Addr, r.ipv6Addr, shellword.Quote(p.Backend), shellword.Quote(r.ipv6Addr))
+			r.Addr, r.ipv6Addr, human.ShellQuote(p.Backend), human.ShellQuote(r.ipv6Addr))
 	}
 }

@@ -18,8 +18,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/internal/endpoint"
-	"github.com/edgeproxy/edgeproxy/internal/text/shellword"
+	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -76,7 +75,7 @@ func (r *Request) parseSource(source string) (err error) {
 	if strings.HasPrefix(r.Addr, ":") {
 		r.Addr = "127.0.0.1" + r.Addr
 	}
-	if _, _, err := endpoint.Split(r.Addr); err != nil {
+	if _, _, err := mesh.SplitEndpoint(r.Addr); err != nil {
 		return fmt.Errorf("give a port such as :3000, an address or a directory: %w", err)
 	}
 	if r.SPA {
@@ -113,9 +112,9 @@ func isLocalhost(host string) bool { return strings.HasSuffix("."+host, ".localh
 func (r Request) backendFlags() string {
 	switch {
 	case r.SPA:
-		return "--files " + shellword.Quote(r.Files) + " --spa"
+		return "--files " + human.ShellQuote(r.Files) + " --spa"
 	case r.Files != "":
-		return "--files " + shellword.Quote(r.Files)
+		return "--files " + human.ShellQuote(r.Files)
 	}
-	return "--addr " + shellword.Quote(r.Addr)
+	return "--addr " + human.ShellQuote(r.Addr)
 }

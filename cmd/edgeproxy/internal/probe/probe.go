@@ -22,9 +22,9 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/routes"
-	"github.com/edgeproxy/edgeproxy/internal/ways"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
+	"github.com/edgeproxy/edgeproxy/mesh/httproute"
 	"golang.org/x/sync/errgroup"
 )
 
@@ -68,11 +68,11 @@ func Run(ctx context.Context, client *api.Client, app string, done func([]Result
 	}
 	apps := []string{app}
 	for _, s := range services {
-		own := ways.Own(m.snap, s.App)
+		own := dispatch.Own(m.snap, s.App)
 		leadsThere := app == "" || own.Names(app)
 		for _, r := range targetRoutes(own.Site.Routes) {
-			isWanted := leadsThere || r.LoginApp() == app || ways.To(m.snap, own.Site, r.Target()).Names(app)
-			isProbedBelow := leadsThere && r.Target() == "" && r.Place == routes.Place{Path: "/"}
+			isWanted := leadsThere || r.LoginApp() == app || dispatch.To(m.snap, own.Site, r.Target()).Names(app)
+			isProbedBelow := leadsThere && r.Target() == "" && r.Place == httproute.Place{Path: "/"}
 			if len(s.Listen) > 0 && isWanted && !isProbedBelow {
 				done(m.probe(ctx, s, cmp.Or(r.Host, append(s.SNI, "")[0]), r.Path, func(api.POPInfo) string { return s.Listen[0] }))
 			}
@@ -102,16 +102,16 @@ func Run(ctx context.Context, client *api.Client, app string, done func([]Result
 }
 
 // targetRoutes returns one route of a service for each target, an open one if there is any, and one for each path of a login server.
-func targetRoutes(list routes.List) (chosen []routes.Route) {
+func targetRoutes(list httproute.List) (chosen []httproute.Route) {
 	for _, app := range list.Targets() {
-		leads := func(r routes.Route) bool { return r.Target() == app }
-		open := slices.IndexFunc(list, func(r routes.Route) bool { return leads(r) && !r.Has(routes.Closes) })
+		leads := func(r httproute.Route) bool { return r.Target() == app }
+		open := slices.IndexFunc(list, func(r httproute.Route) bool { return leads(r) && !r.Has(httproute.Closes) })
 		if i := max(open, slices.IndexFunc(list, leads)); i >= 0 { // no known path leads to an app of if_missing
 			chosen = append(chosen, list[i])
 		}
 	}
 	for _, r := range list {
-		asksTheSame := func(other routes.Route) bool { return other.LoginURL() == r.LoginURL() }
+		asksTheSame := func(other httproute.Route) bool { return other.LoginURL() == r.LoginURL() }
 		if r.LoginApp() != "" && !slices.ContainsFunc(chosen, asksTheSame) {
 			chosen = append(chosen, r)
 		}

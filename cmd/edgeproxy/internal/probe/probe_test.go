@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/routes"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/httproute"
 )
 
 func TestAnswers(t *testing.T) {
@@ -31,7 +31,7 @@ func TestAnswers(t *testing.T) {
 }
 
 // getFrom probes a site that has these routes and gives this answer.
-func getFrom(t *testing.T, list routes.List, answer string) error {
+func getFrom(t *testing.T, list httproute.List, answer string) error {
 	client, server := net.Pipe()
 	defer client.Close()
 	go func() {
@@ -57,7 +57,7 @@ func TestLoginServerMustRefuseTheProbe(t *testing.T) {
 		{"/ forward_auth=sso/ except=DE", "200 OK", false},
 		{"/ forward_auth=sso/\n=/ forward_auth=off", "200 OK", false},
 	} {
-		list, err := routes.Parse(c.routes)
+		list, err := httproute.Parse(c.routes)
 		if err == nil {
 			err = getFrom(t, list, c.answer+"\r\n\r\n")
 		}
@@ -68,7 +68,7 @@ func TestLoginServerMustRefuseTheProbe(t *testing.T) {
 }
 
 func TestEachPathOfALoginServerIsProbedOnce(t *testing.T) {
-	list, err := routes.Parse("/a forward_auth=sso/\n/b forward_auth=sso/\n/c forward_auth=sso/ping")
+	list, err := httproute.Parse("/a forward_auth=sso/\n/b forward_auth=sso/\n/c forward_auth=sso/ping")
 	if got := targetRoutes(list); len(got) != 2 || got[1].Path != "/c" {
 		t.Errorf("got %v, %v", got, err)
 	}

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/ways"
+	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 )
 
 // newProber returns a prober for the mesh of a POP, and its services.
@@ -26,7 +26,7 @@ func newProber(ctx context.Context, client *api.Client) (*prober, []api.Service,
 		ips, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", host) // the client has resolved it before
 		pops[0].Addrs = ips[:min(1, len(ips))]
 	}
-	return &prober{client: client, snap: ways.FromAPI(services), pops: pops, traffic: traffic.POPs}, services, nil
+	return &prober{client: client, snap: dispatch.FromAPI(services), pops: pops, traffic: traffic.POPs}, services, nil
 }
 
 // Site requests / of one name of a service, through the POP that client asks. It returns nil if that works at one

@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
-	"github.com/edgeproxy/edgeproxy/internal/text/pasted"
+	"github.com/edgeproxy/edgeproxy/internal/human"
 )
 
 // serviceData is the database of the packages' service.
@@ -23,7 +23,7 @@ func CheckEarlier(file, key string) error {
 	}
 	secret := keyFileOf(file)
 	if old, err := os.ReadFile(secret); err == nil {
-		if earlier, err := identity.ParseKey(pasted.Secret(string(old))); err != nil || earlier.ID() != k.ID() {
+		if earlier, err := identity.ParseKey(human.CleanSecret(string(old))); err != nil || earlier.ID() != k.ID() {
 			return fmt.Errorf("the file %s holds the secret of another mesh, and the configuration file %s does not use it: rejoin that mesh with \"edgeproxy join\" and its token, or move the secret file away", secret, file)
 		}
 	}

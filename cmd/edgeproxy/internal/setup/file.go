@@ -12,7 +12,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/edgeproxy/edgeproxy/internal/system/atomicfile"
+	"github.com/edgeproxy/edgeproxy/internal/disk"
 )
 
 // Template is the configuration file of a new POP: comments, and settings that are not set.
@@ -79,7 +79,7 @@ func CheckWritable(file string) error {
 // writeFile replaces a file atomically. Only root and the service can read it, or only its owner
 // if there is no user edgeproxy.
 func writeFile(path, content string) error {
-	return atomicfile.Replace(path, func(f *os.File) error {
+	return disk.ReplaceFile(path, func(f *os.File) error {
 		if _, err := f.WriteString(content); err != nil {
 			return err
 		}

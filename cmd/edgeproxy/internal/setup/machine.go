@@ -17,7 +17,7 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/config"
-	"github.com/edgeproxy/edgeproxy/internal/system/hostaddr"
+	"github.com/edgeproxy/edgeproxy/internal/netx"
 )
 
 // DefaultFile is the configuration file that the packages' service reads.
@@ -54,7 +54,7 @@ func Suggest(seeds []Seed) Answers {
 			addrs = append(addrs, addr)
 		}
 	}
-	a := Answers{PublicAddr: hostaddr.Guess(addrs).String()}
+	a := Answers{PublicAddr: netx.GuessHost(addrs).String()}
 	if host, err := os.Hostname(); err == nil {
 		a.Name, _, _ = strings.Cut(strings.ToLower(host), ".")
 	}

@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"os"
 
+	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
-	"github.com/edgeproxy/edgeproxy/internal/text/popname"
 	"github.com/hashicorp/go-msgpack/v2/codec"
 	"github.com/hashicorp/memberlist"
 )
@@ -18,7 +18,7 @@ var ErrNameTaken = errors.New("choose another name with --name")
 // MayBeCalled reports whether the settings allow that this machine's POP has this name.
 func (m *Machine) MayBeCalled(name string) bool {
 	configured := m.Config.NodeID
-	return configured == "" || name == configured || m.Config.Ephemeral && popname.HasBase(name, configured)
+	return configured == "" || name == configured || m.Config.Ephemeral && config.POPNameHasBase(name, configured)
 }
 
 // checkName returns ErrNameTaken if the POP at seed knows this machine's name, unless this machine can be that

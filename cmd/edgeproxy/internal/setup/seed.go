@@ -12,10 +12,8 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
-	"github.com/edgeproxy/edgeproxy/internal/system/hostaddr"
-	"github.com/edgeproxy/edgeproxy/internal/system/listenaddr"
-	"github.com/edgeproxy/edgeproxy/internal/system/resolver"
-	"github.com/edgeproxy/edgeproxy/internal/system/sockopt"
+	"github.com/edgeproxy/edgeproxy/internal/netx"
+	"github.com/edgeproxy/edgeproxy/internal/sys"
 )
 
 // seedTimeout is the time limit for an answer on each port of the other POP.
@@ -45,7 +43,7 @@ func (m *Machine) CheckSeed(ctx context.Context, s Seed) error {
 	if errs[0] == nil && !m.behindNAT { // the answer by UDP goes to the advertised address
 		errs = append(errs, checkUDP(ctx, seed, bind, advertise, key))
 	}
-	if errs[0] != nil && listenaddr.IsPrivate(addr) && !addr.IsLoopback() {
+	if errs[0] != nil && netx.IsPrivate(addr) && !addr.IsLoopback() {
 		errs = append(errs, fmt.Errorf("%s is a private address: if that machine is in another network, set advertise_addr to its public address in its %s, restart its POP, and get a new token with \"edgeproxy init\"", addr, DefaultFile))
 	}
 	if err := errors.Join(errs...); err != nil {
@@ -61,8 +59,8 @@ func (m *Machine) advertised(ctx context.Context, bound netip.Addr) netip.Addr {
 		return m.Config.AdvertiseAddr
 	case !bound.IsUnspecified():
 		return bound
-	case !hostaddr.DependsOnSeeds():
-		return hostaddr.Guess(nil)
+	case !netx.DependsOnSeeds():
+		return netx.GuessHost(nil)
 	}
 	var seeds []netip.Addr
 	for _, seed := range m.Config.Join {
@@ -73,7 +71,7 @@ func (m *Machine) advertised(ctx context.Context, bound netip.Addr) netip.Addr {
 			seeds = append(seeds, addr)
 		}
 	}
-	return hostaddr.Guess(seeds)
+	return netx.GuessHost(seeds)
 }
 
 // errSecret is returned if the other POP has another secret than the token.
@@ -83,7 +81,7 @@ func resolve(ctx context.Context, host string) (netip.Addr, error) {
 	if a, err := netip.ParseAddr(host); err == nil {
 		return a, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, resolver.Timeout)
+	ctx, cancel := context.WithTimeout(ctx, netx.LookupTimeout)
 	defer cancel()
 	addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 	if err != nil {
@@ -93,8 +91,8 @@ func resolve(ctx context.Context, host string) (netip.Addr, error) {
 }
 
 func dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
-	d := net.Dialer{Timeout: seedTimeout, ControlContext: sockopt.LimitSegments} // the path may drop large packets
-	c, err := d.DialContext(sockopt.WithSmallSegments(ctx), "tcp", addr.String())
+	d := net.Dialer{Timeout: seedTimeout, ControlContext: sys.LimitSegments} // the path may drop large packets
+	c, err := d.DialContext(sys.WithSmallSegments(ctx), "tcp", addr.String())
 	if err != nil {
 		return nil, noAnswer(addr, "TCP", err)
 	}

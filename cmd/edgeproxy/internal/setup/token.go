@@ -13,7 +13,7 @@ import (
 	"unicode"
 
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
-	"github.com/edgeproxy/edgeproxy/internal/text/pasted"
+	"github.com/edgeproxy/edgeproxy/internal/human"
 )
 
 // A token is a prefix and base64 of these bytes, followed by their CRC-32:
@@ -92,7 +92,7 @@ func (t Token) Encode() (string, error) {
 // token, such as the command. A typographic dash can stand for up to three hyphens: the checksum decides.
 func ParseToken(text string) (t Token, err error) {
 	for _, dash := range []string{"-", "--", "---"} {
-		if t, err = parseToken(pasted.WithDash(text, dash)); !errors.Is(err, errDamaged) {
+		if t, err = parseToken(human.WithDash(text, dash)); !errors.Is(err, errDamaged) {
 			break
 		}
 	}

@@ -1,0 +1,176 @@
+// Package admin implements the functions of the API and the command line that need only a routing database
+// and a router: backends, services, and why a client gets a backend. It works with and without a running
+// daemon.
+//
+//	a := admin.New(admin.Config{App: "web", Countries: countries}, router, database)
+//	b, err := a.CreateBackend(ctx, patch)
+//	e, err := a.Explain(ctx, client, "web")
+//
+// The methods are those of api.POP. Package node adds the functions that need a running POP.
+package admin
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/geo/mmdb"
+	"github.com/edgeproxy/edgeproxy/health/monitor"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/admin/effects"
+	"github.com/edgeproxy/edgeproxy/node/internal/admin/services"
+	"github.com/edgeproxy/edgeproxy/node/internal/files"
+	"github.com/edgeproxy/edgeproxy/node/internal/hostnames"
+	"github.com/edgeproxy/edgeproxy/node/internal/loopguard"
+	"github.com/edgeproxy/edgeproxy/node/internal/registry"
+	"github.com/edgeproxy/edgeproxy/node/internal/status/warnings"
+	"github.com/edgeproxy/edgeproxy/node/internal/tables"
+	"github.com/edgeproxy/edgeproxy/proxy/retry"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/outlier"
+)
+
+// Config configures an Admin.
+type Config struct {
+	App       string // of the default listener; empty: all backends
+	Countries *mmdb.Resolver
+	Listen    func() string    // returns the address of the default listener, or "" if there is none
+	Now       func() time.Time // returns mesh time
+	NoMarks   bool             // changes act like SQL and write no marks, because the file may join a mesh later
+
+	// These are nil without a daemon.
+	Health      *monitor.Monitor
+	Files       *files.Servers
+	EjectionOf  func(backend string) *outlier.Ejection // returns nil unless the backend is an outlier
+	Avoided     func() []retry.Finding                 // returns the backends whose failures the option retry hides
+	Faults      func() []mesh.Fault                    // returns those of all live POPs
+	Unsynced    func() error                           // returns an error while this POP waits for the rows of the others
+	HostNames   *hostnames.Resolver
+	LoopGuard   *loopguard.Guard
+	EmptyRegion func(geo.Region) bool // reports whether a region has no POP, no country and no position
+	IsShared    func(netip.Addr) bool // see warnings.POP
+	Older       tables.Older
+	POPs        func() []string          // returns the names of the POPs of the mesh
+	Regions     func() map[string]string // returns the region of each POP
+	Reserved    func() map[string]string // returns the addresses that services cannot have, with their purpose
+	TryConnect  func(context.Context, *mesh.Backend) (rtt time.Duration, err error)
+}
+
+// Database is the routing database of a POP, which can be opened anew.
+type Database interface {
+	// Write runs fn in a transaction, and returns when the change is in the routing snapshot. Its errors
+	// are for clients of the API.
+	Write(ctx context.Context, fn func(tx *sqlite.Tx) error) error
+	// Store returns the open file.
+	Store() *sqlite.Store
+	// Registry returns the backends that register themselves, or nil if there is no daemon or the
+	// database is read-only.
+	Registry() *registry.Registry
+}
+
+// Admin implements methods of api.POP. It is safe for concurrent use.
+type Admin struct {
+	cfg    Config
+	router *route.Router
+	db     Database
+
+	addingFiles *sync.Mutex // held from the choice of a port until the snapshot has it
+}
+
+// New returns an Admin of a router that has a snapshot of the database.
+func New(cfg Config, router *route.Router, db Database) Admin {
+	return Admin{cfg, router, db, new(sync.Mutex)}
+}
+
+// Status returns the part of the status that does not need a daemon.
+func (a *Admin) Status(context.Context) (api.Status, error) {
+	snap, info := a.router.Snapshot(), a.cfg.Countries.Info()
+	st := api.Status{
+		Node: snap.Self.Node, Region: string(snap.Self.Region),
+		Reasons: []string{}, Problems: hostnames.InvalidRows(snap), Faults: []mesh.Fault{},
+		Backends:   api.BackendCounts{Total: snap.Backends.Len()},
+		Geo:        api.GeoStatus{Source: info.Source, Built: info.Built},
+		DB:         a.db.Store().Path(),
+		MeshStatus: api.MeshStatus{Members: []api.Member{}, Peers: []api.PeerStatus{}},
+	}
+	st.Backends.Up = st.Backends.Total - snap.Backends.Where(mesh.Unroutable).Len()
+	for id, why := range a.router.Exclusions(time.Now()) {
+		if b := snap.Backends.Get(id); b == nil || !b.Routable() {
+			continue // the router has a later snapshot
+		}
+		st.Backends.Up--
+		if why == route.Full {
+			st.Backends.Full++
+		}
+	}
+	registry.Count(snap, &st.Backends)
+	return st, nil
+}
+
+// Services implements api.POP.
+func (a *Admin) Services(context.Context) ([]api.Service, error) {
+	all, snap := a.services().List(), a.router.Snapshot()
+	for i := range all {
+		all[i].NeedsDefault = a.listener().Omits(snap, all[i].App)
+		all[i].AtDefault = a.listener().Serves(snap, all[i].App)
+	}
+	return all, nil
+}
+
+// SetService implements api.POP.
+func (a *Admin) SetService(ctx context.Context, app string, set api.ServicePatch) (api.Service, error) {
+	effects := a.watch(effects.Change{NamesPlaces: true})
+	s, err := a.services().Set(ctx, app, set, a.reserved())
+	if err == nil {
+		s.Warnings, s.Notes = effects()
+		s.Warnings = append(s.Warnings, warnings.IneffectiveSwitches(a.router.Snapshot(), app, set)...)
+		s.Notes = append(s.Notes, a.listener().IgnoredAffinity(a.router.Snapshot(), app, set)...)
+		s.Notes = append(s.Notes, warnings.UnlearnedKeys(a.router.Snapshot(), app, set)...)
+		s.Reach = a.listener().Reach(a.router.Snapshot(), app)
+		s.NeedsDefault = a.listener().Omits(a.router.Snapshot(), app)
+		s.AtDefault = a.listener().Serves(a.router.Snapshot(), app)
+	}
+	if err == nil && set.Website != nil && *set.Website {
+		s.Warnings = append(s.Warnings, warnings.WebsiteAdvice(a.router.Snapshot(), app)...)
+		s.Notes = slices.DeleteFunc(s.Notes, func(note string) bool { return slices.Contains(s.Warnings, note) })
+	}
+	return s, err
+}
+
+func (a *Admin) reserved() map[string]string {
+	if a.cfg.Reserved == nil {
+		return nil
+	}
+	return a.cfg.Reserved()
+}
+
+// Reach returns a sentence that says where clients reach an app, and a warning if no client can use it.
+func (a *Admin) Reach(app string) (sentence string, list []string) {
+	snap := a.router.Snapshot()
+	if w := warnings.Unusable(snap, a.listener(), a.cfg.Now())[app]; w.Text != "" {
+		list = []string{w.Text}
+	}
+	return a.listener().Reach(snap, app), list
+}
+
+// DeleteService implements api.POP.
+func (a *Admin) DeleteService(ctx context.Context, app string) error {
+	return a.services().Delete(ctx, app)
+}
+
+// DeleteApp implements api.POP.
+func (a *Admin) DeleteApp(ctx context.Context, app string) (api.DeletedApp, error) {
+	return a.services().DeleteApp(ctx, app, a.cfg.App)
+}
+
+func (a *Admin) services() services.Services {
+	write := func(ctx context.Context, app string, fn func(tx *sqlite.Tx) error) error {
+		return a.write(ctx, a.marks().KeepForService, app, fn)
+	}
+	return services.Services{Router: a.router, Write: write, Older: a.cfg.Older, LoopGuard: a.cfg.LoopGuard}
+}

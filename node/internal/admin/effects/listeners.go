@@ -1,0 +1,176 @@
+package effects
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/internal/human"
+	"github.com/edgeproxy/edgeproxy/internal/netx"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
+	"github.com/edgeproxy/edgeproxy/node/internal/status/warnings"
+)
+
+// place is where clients connect to reach an app.
+type place struct {
+	addr      string
+	name      string // that a client with TLS asks for; "" without TLS
+	isDefault bool   // the default listener
+}
+
+func (p place) String() string {
+	switch {
+	case p.isDefault:
+		return "the default listener (" + p.addr + ")"
+	case p.name == "" || strings.HasPrefix(p.addr, ":"):
+		return p.name + p.addr
+	}
+	return p.name + " (" + p.addr + ")"
+}
+
+// covers reports whether every client of q can connect to p.
+func (p place) covers(q place) bool {
+	_, domain, _ := strings.Cut(q.name, ".")
+	hasName := p.name == q.name || q.name != "" && (p.name == "*" || p.name == "*."+domain)
+	return hasName && p.isDefault == q.isDefault && (p.addr == q.addr || p.addr == ":"+netx.Port(q.addr))
+}
+
+func (p place) isPublic() bool { return !warnings.IsLoopback(p.addr) }
+
+// places returns where clients reach an app.
+func (s *state) places(app string) (all []place) {
+	for _, p := range s.wantedPlaces(app) {
+		if s.owners()[p] == app {
+			all = append(all, p)
+		}
+	}
+	if s.outline(app).atDefault {
+		all = append(all, place{addr: s.pop.Listener.Addr, isDefault: true})
+	}
+	return all
+}
+
+// findOwners returns the app of each place that a service wants, except the default listener.
+func (s *state) findOwners() map[place]string {
+	owners, listeners := map[place]string{}, dispatch.NewListeners(s.Services)
+	for _, service := range s.Services {
+		for _, p := range s.wantedPlaces(service.App) {
+			if owner := listeners.Find(p.addr, p.name).Service; owner != nil {
+				owners[p] = owner.App
+			}
+		}
+	}
+	return owners
+}
+
+// wantedPlaces returns the places of an app's service, including those that another service has taken.
+func (s *state) wantedPlaces(app string) (all []place) {
+	service := s.Service(app)
+	addrs, names := service.Listen, service.SNI
+	if !service.Mode.TLS() {
+		names = []string{""}
+	} else if service.ServePlain && service.HTTP != "" && addrs != nil {
+		addrs = append(slices.Clip(addrs), dispatch.PlainAddr)
+	}
+	for _, name := range names {
+		for _, addr := range addrs {
+			all = append(all, place{addr: addr, name: name})
+		}
+	}
+	return all
+}
+
+// without returns the places that none of others covers.
+func without(places, others []place) []place {
+	return slices.DeleteFunc(slices.Clone(places), func(p place) bool {
+		return slices.ContainsFunc(others, func(o place) bool { return o.covers(p) })
+	})
+}
+
+// compareListeners reports the places that an app loses or gains, and the apps that its clients newly reach.
+func (c *comparison) compareListeners(app string) {
+	old, now, was := c.before.places(app), c.after.places(app), c.before.app(app)
+	if lost := without(old, now); len(lost) > 0 {
+		// An app leaves the default listener as a matter of course when it gets its first service, or joins one.
+		isExpected := !was.hasService && c.after.app(app).backends > 0 || c.areTakenOver(lost)
+		c.say(!isExpected, "clients no longer reach %s at %s", subject(app), join(lost))
+	}
+	if gained := without(now, old); len(gained) > 0 {
+		joinsDefault := c.after.app(app).atDefault && !was.atDefault
+		leavesLoopback := old != nil && !slices.ContainsFunc(old, place.isPublic) && slices.ContainsFunc(gained, place.isPublic)
+		backends, _ := c.before.count(append(c.before.appsBehind(app), app)...)
+		opens := c.before.Closed[app] != "" || backends > 0 && (joinsDefault || leavesLoopback)
+		if opens || !c.NamesPlaces || was.hasService {
+			c.say(opens, "%s is now open at %s", subject(app), join(gained)) // expose hides the note by these words
+		}
+	}
+	isNew := was.backends == 0 || !c.before.pop.Listener.Omits(c.Before, app)
+	if isNew && !c.NamesPlaces && c.after.app(app).backends > 0 && c.after.pop.Listener.Omits(c.After, app) {
+		remedy := "the default listener needs --default, or default_apps in a file"
+		if app == "" { // it can have no service
+			remedy = `give its backends an app, or write default_apps: [""] in a file`
+		}
+		c.say(false, "no listener serves %s; %s", subject(app), remedy)
+	}
+	reached := dispatch.Reached(c.Before, new(c.Before.Service(app)))
+	for _, other := range dispatch.Reached(c.After, new(c.After.Service(app))) {
+		wasClosed := c.before.Closed[other] != ""
+		isOpen := now != nil && other != app && c.after.app(other).backends > 0
+		if isOpen && (wasClosed || !slices.Contains(reached, other)) {
+			c.say(wasClosed, "app %s is now open to the clients of the service %s", other, app)
+		}
+	}
+}
+
+// noteStillAtDefault says that an app stays at the default listener although its service is removed.
+func (c *comparison) noteStillAtDefault(app string) {
+	was, now := c.before.app(app), c.after.app(app)
+	if c.IsRemoval && was.hasService && !now.hasService && was.atDefault && now.atDefault && now.backends > 0 {
+		c.say(false, "the default listener still serves app %s; to take it off: edgeproxy service set %s --private", app, human.ShellQuote(app))
+	}
+}
+
+// areTakenOver reports whether services have all these places after the change.
+func (c *comparison) areTakenOver(places []place) bool {
+	if c.taken == nil {
+		c.taken = map[place]bool{}
+		for app, isChanged := range c.changed {
+			for _, p := range c.after.places(app) {
+				c.taken[p] = c.taken[p] || isChanged && !p.isDefault
+			}
+		}
+	}
+	return !slices.ContainsFunc(places, func(p place) bool { return !c.taken[p] })
+}
+
+// compareTLS warns if another program now ends TLS, or if the certificate may now be missing or untrusted.
+func (c *comparison) compareTLS(app string) {
+	switch old, now := c.Before.Service(app), c.After.Service(app); {
+	case !old.Mode.TLS() || !now.Mode.TLS():
+	case old.Mode != now.Mode:
+		c.say(true, "app %s changes from --mode %s to %s, so its clients fail unless its backends change too", app, old.Mode, now.Mode)
+	case now.Mode != mesh.TLSTerminate || old.Cert == now.Cert:
+	case now.Cert == mesh.SourceSelfSigned:
+		c.say(true, "app %s now has --cert %s, which no client trusts", app, now.Cert)
+	case now.Cert == "":
+		c.say(true, "app %s loses --cert %s, so its clients need a certificate in the cert_dir of each POP", app, old.Cert)
+	}
+}
+
+// recordKinds are the types of DNS records that lead clients somewhere. Those of one kind can replace each other.
+var recordKinds = map[string]string{"A": "address", "AAAA": "address", "ALIAS": "address", "CNAME": "address", "MX": "MX", "SRV": "SRV"}
+
+// compareRecords warns if a DNS name loses its last record of a kind.
+func (c *comparison) compareRecords() {
+	type use struct{ name, kind string }
+	done := map[use]bool{}
+	for _, r := range c.After.DNSRecords {
+		done[use{r.Name, recordKinds[r.Type]}] = true
+	}
+	for _, r := range c.Before.DNSRecords {
+		if u := (use{r.Name, recordKinds[r.Type]}); u.kind != "" && !done[u] {
+			done[u] = true
+			c.say(true, "the DNS name %s loses its last %s record", u.name, u.kind)
+		}
+	}
+}

@@ -1,0 +1,275 @@
+package effects
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/edgeproxy/edgeproxy/internal/human"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
+	"github.com/edgeproxy/edgeproxy/mesh/httproute"
+)
+
+// outcome is what happens to the clients of one path. A service without routes has only the path /.
+type outcome struct {
+	guard    httproute.Guard
+	limited  bool   // by a rate limit
+	app      string // that they are sent to; "" if a route answers them
+	failure  string // why they are not served; "" if they are
+	remedy   string // for the failure
+	missing  string // the app without backends, if that is the failure
+	fallback string // the app that serves them, if only the fallback can
+	caveat   string // when they are not served, if the rows cannot tell
+}
+
+// comparePaths reports the paths of an app's service whose clients have another outcome.
+func (c *comparison) comparePaths(app string) {
+	old, now := c.Before.Service(app), c.After.Service(app)
+	if now.Maintenance && !old.Maintenance {
+		c.noteOpenStreams(app, "go on during maintenance", appsWithClients(&old))
+	}
+	places := c.after.places(app)
+	if places == nil {
+		return
+	}
+	oldTable, newTable, isNew := httproute.NewTable(old.Routes), httproute.NewTable(now.Routes), c.before.places(app) == nil
+	for _, sentence := range httproute.Replacements(old.Routes, now.Routes) {
+		c.say(false, "%s: %s", app, sentence)
+	}
+	c.compareClosedDirectories(&old, &now)
+	c.compareOpenedPaths(&now, oldTable, newTable)
+	c.noteUncopiedHeaders(&old, &now, oldTable)
+	var effects []effect
+	var withdrawn []string // the apps behind a login that refuses some of its earlier clients
+	paths := map[effect][]httproute.Place{}
+	for _, p := range samplePaths(&old, &now) {
+		path := p.Sample()
+		if !p.Exact && p.Endings == "" {
+			path = strings.TrimSuffix(path, "/") + "/*" // no route has that path
+		}
+		was, is := oldTable.Match(p.Host, path), newTable.Match(p.Host, path)
+		from, to := outcome{}, c.after.outcome(&now, is)
+		if !isNew {
+			from = c.before.outcome(&old, was)
+		}
+		if to.missing != "" && to.missing != app && to.failure != from.failure {
+			to.remedy += c.reportMissing(to.missing)
+		}
+		if from.app != to.app && c.before.isOnlyLoginServer(&old, to.app) {
+			from.guard = httproute.Guard{} // it has protected another app, and login pages must be open
+		}
+		if from.app != "" && is.WithdrawsLogin(&was) {
+			withdrawn = append(withdrawn, from.app, cmp.Or(was.OtherApp(), from.app))
+		}
+		found := append(differences(from, to, was.LosesRoute(now.Routes)), loginDifferences(app, &was, &is)...)
+		if !isNew && to.app != "" && to.failure == "" {
+			found = append(found, c.ruleDifferences(app, cmp.Or(from.app, app), to.app)...)
+		}
+		for _, e := range found {
+			if paths[e] == nil {
+				effects = append(effects, e)
+			}
+			if !slices.ContainsFunc(paths[e], func(outer httproute.Place) bool { return outer.Contains(p) }) {
+				paths[e] = append(paths[e], p)
+			}
+		}
+	}
+	for _, e := range effects {
+		where := join(places)
+		if len(old.Routes)+len(now.Routes) > 0 {
+			where = "the path " + join(paths[e]) + " of " + app
+		}
+		c.say(e.isWarning, "%s%s%s", e.before, where, e.after)
+	}
+	c.noteOpenStreams(app, "keep their old login", withdrawn)
+	c.noteOpenHosts(&old, &now, newTable)
+}
+
+// noteOpenStreams adds a note with the commands that end a site's streams to some apps, if there are any apps.
+func (c *comparison) noteOpenStreams(site, state string, apps []string) {
+	var commands []string
+	for _, app := range slices.Compact(slices.Sorted(slices.Values(apps))) {
+		commands = append(commands, "edgeproxy client end --all-pops --app "+human.ShellQuote(app))
+	}
+	if commands != nil {
+		c.say(false, "%s: open WebSockets and streams %s; to end them: %s", site, state, strings.Join(commands, "; "))
+	}
+}
+
+// appsWithClients returns the app of a site, and the targets to which its routes send clients.
+func appsWithClients(site *mesh.Service) []string {
+	apps := []string{site.App}
+	for _, r := range site.Routes.Leading() {
+		apps = append(apps, r.Target())
+	}
+	return apps
+}
+
+// noteOpenHosts adds a note for each route that newly restricts a path at only some hosts.
+func (c *comparison) noteOpenHosts(old, now *mesh.Service, newTable *httproute.Table) {
+	for _, r := range now.Routes {
+		if r.Host == "" || !r.Has(httproute.Closes) || old.Routes.Find(r.Place).Has(httproute.Closes) {
+			continue
+		}
+		if open := openHosts(now, newTable, r.Place); open != nil {
+			c.say(false, "%s: the path %s stays open at %s; to restrict it at all hosts, set the route without a host",
+				now.App, httproute.Place{Path: r.Path, Endings: r.Endings}, join(open))
+		}
+	}
+}
+
+// openHosts returns the hosts of a site at which every client reaches what a route restricts at its own host.
+func openHosts(site *mesh.Service, table *httproute.Table, p httproute.Place) (open []string) {
+	own, hosts := table.Match(p.Host, p.Sample()), site.SNI
+	if len(hosts) == 0 {
+		hosts = []string{"*"}
+	}
+	for _, host := range hosts {
+		d := table.Match(host, p.Sample())
+		isSameApp := own.Status != 0 || cmp.Or(d.To, site.App) == cmp.Or(own.To, site.App)
+		switch {
+		case d.Has(httproute.Closes), d.Redirect != "", d.Status != 0, !isSameApp:
+		case host == "*":
+			open = append(open, "all other hosts")
+		default:
+			open = append(open, host)
+		}
+	}
+	return open
+}
+
+// samplePaths returns a path for each group of requests that the routes of two versions of a service treat alike,
+// shorter ones first.
+func samplePaths(old, now *mesh.Service) (all []httproute.Place) {
+	list, hosts := slices.Concat(old.Routes, now.Routes), []string{}
+	for _, r := range list {
+		if r.Host != "" && hasHost(now, r.Place) {
+			hosts = append(hosts, r.Host)
+		}
+	}
+	if len(now.SNI) == 0 || slices.ContainsFunc(now.SNI, func(name string) bool {
+		return !slices.ContainsFunc(hosts, func(host string) bool { return httproute.Place{Host: host}.HasHost(name) })
+	}) {
+		hosts = append(hosts, "") // all names without routes of their own
+	}
+	for _, host := range slices.Compact(slices.Sorted(slices.Values(hosts))) {
+		all = append(all, httproute.Place{Host: host, Path: "/"})
+		for _, r := range list {
+			if r.HasHost(host) {
+				all = append(all, httproute.Place{Host: host, Path: r.Path, Exact: r.Exact, Endings: r.Endings}.EachEnding()...)
+			}
+		}
+	}
+	slices.SortFunc(all, func(a, b httproute.Place) int {
+		return cmp.Or(cmp.Compare(a.Host, b.Host), cmp.Compare(a.Path, b.Path), cmp.Compare(a.Endings, b.Endings), cmp.Compare(len(a.String()), len(b.String())))
+	})
+	return slices.Compact(all)
+}
+
+// hasHost reports whether clients of a service can ask for the host of a route.
+func hasHost(s *mesh.Service, p httproute.Place) bool {
+	return len(s.SNI) == 0 || slices.ContainsFunc(s.SNI, func(name string) bool {
+		return name == "*" || p.HasHost(name) || httproute.Place{Host: name}.HasHost(p.Host)
+	})
+}
+
+// outcome follows a request through the steps of the proxy.
+func (s *state) outcome(site *mesh.Service, d httproute.Decision) outcome {
+	o := outcome{guard: d.Guard(), limited: len(d.Limits) > 0}
+	way, ruleApp := dispatch.To(s.Snapshot, site, d.To), site.App
+	if d.Redirect == "" && d.Status == 0 {
+		o.app = way.Target.App
+	}
+	if len(site.Listen) == 0 && s.pop.Listener.App != site.App { // a default listener for several apps
+		if ruleApp = ""; s.app(site.App).ignoresSplit {
+			way.Apps = []dispatch.App{{Name: site.App}}
+		}
+	}
+	inMaintenance := dispatch.Maintenance(s.Snapshot, site, way.Target)
+	switch {
+	case s.denials.Of(ruleApp) != nil || d.To != "" && s.denials.Of(d.To) != nil:
+		o.failure, o.remedy = "no rule allows any, so all clients are refused now", "add exceptions with: edgeproxy client allow"
+	case inMaintenance != nil && !d.PassesMaintenance():
+		o.failure = subject(inMaintenance[0].App) + " is in maintenance"
+		if inMaintenance[0].Except != nil {
+			o.failure += " except for " + strings.Join(inMaintenance[0].Except, ", ")
+		}
+	case d.Redirect == "" && d.Status == 0:
+		s.findBackend(way, &o)
+	}
+	for _, login := range d.Logins {
+		if server, ok := login.Proof.(*httproute.LoginServer); ok && o.failure == "" {
+			s.findBackend(dispatch.ToLoginServer(s.Snapshot, site, server.App), &o)
+		}
+	}
+	if o.failure == "" && d.OtherApp() != "" {
+		d.UseOtherApp()
+		if other := s.outcome(site, d); other.failure != "" {
+			return other
+		}
+	}
+	return o
+}
+
+// findBackend sets the failure of an outcome unless a backend can take the clients of a way.
+func (s *state) findBackend(way dispatch.Way, o *outcome) {
+	app, served := way.Serving(func(app string) bool { return s.app(app).usable > 0 })
+	primaries := s.app(app.Name).usable - s.app(app.Name).standbys
+	if owner, ok := s.BackendService(app.Name); ok && owner.Checks == mesh.ChecksPrimary && primaries > 1 {
+		o.caveat = "several backends of " + app.Name + " pass the check for a primary"
+	}
+	if app.IsFallback {
+		o.fallback = app.Name
+	}
+	if o.failure, o.remedy = app.Cause, app.Remedy; served || o.failure != "" {
+		return
+	}
+	regular := way.Regular()
+	o.failure, o.remedy = fmt.Sprintf("app %q has no backend that can serve", join(regular)), `"edgeproxy backend list" shows why`
+	if s.app(way.Site.App).ignoresSplit && len(way.Site.Listen) == 0 {
+		o.remedy = "a listener for several apps ignores --to and --fallback, so give " + way.Site.App + " its own with --listen"
+	} else if all, _ := s.count(regular...); all == 0 {
+		o.missing, o.remedy = regular[0], "add one with --app "+human.ShellQuote(regular[0])
+	}
+}
+
+// effect is a sentence with a gap for the paths that it is about.
+type effect struct {
+	isWarning     bool
+	before, after string
+}
+
+// differences returns the effects on one path. losesRoute says that the route which has served it is gone.
+func differences(from, to outcome, losesRoute bool) (all []effect) {
+	switch {
+	case to.failure != "" && to.failure != from.failure:
+		all = append(all, effect{true, "clients of ", strings.TrimSuffix(fmt.Sprintf(" are not served: %s; %s", to.failure, to.remedy), "; ")})
+	case to.fallback != "" && to.fallback != from.fallback:
+		all = append(all, effect{from.failure == "", "clients of ", " are served now only by the fallback " + to.fallback + ": no other backend is usable"})
+	case to.caveat != "" && to.caveat != from.caveat:
+		all = append(all, effect{false, "clients of ", " are not served while " + to.caveat})
+	case to.failure == "" && (from.failure != "" || to.fallback != from.fallback || to.caveat != from.caveat):
+		all = append(all, effect{false, "clients of ", " are served now"})
+	}
+	if losesRoute && from.app != "" && to.app != from.app {
+		all = append(all, effect{true, "clients of ", " no longer reach app " + from.app + ": no route leads there"})
+	}
+	if from.limited && !to.limited {
+		all = append(all, effect{false, "", " has no rate limit now"})
+	}
+	was, is := from.guard, to.guard
+	switch {
+	case was == is:
+	case is == httproute.Guard{}:
+		all = append(all, effect{true, "", " is now open to everyone; before: " + was.String()})
+	case was.String() == is.String():
+		all = append(all, effect{false, "", " has another password"})
+	case was == httproute.Guard{}:
+		all = append(all, effect{false, "", " now " + is.String()})
+	default:
+		all = append(all, effect{is.Lacks(was), "", " now " + is.String() + "; before: " + was.String()})
+	}
+	return all
+}

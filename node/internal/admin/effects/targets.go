@@ -1,0 +1,35 @@
+package effects
+
+import (
+	"slices"
+
+	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
+	"github.com/edgeproxy/edgeproxy/node/internal/status/warnings"
+)
+
+// compareTargets reports the targets of a site that lose its options by --http, and the other apps without a hard
+// limit that a web site newly reaches.
+func (c *comparison) compareTargets(app string) {
+	old, site := c.Before.Service(app), c.After.Service(app)
+	for _, name := range site.Routes.Targets() {
+		target, inheriting := c.After.Service(name), c.After.Service(name)
+		if target.HTTP == "" || c.Before.Service(name).HTTP != "" || !slices.Contains(old.Routes.Targets(), name) {
+			continue
+		}
+		inheriting.HTTP = ""
+		if flags := dispatch.Differences(&site, &inheriting, &target); flags != nil {
+			c.say(true, "--http changes %s for the requests from %s to %s; a target needs no --http for options of its own", join(flags), app, name)
+		}
+	}
+	if !old.Buffer || !site.Buffer { // a new web site gets warnings.WebsiteAdvice
+		return
+	}
+	reached := dispatch.Reached(c.Before, &old)
+	for _, name := range dispatch.Reached(c.After, &site) {
+		isNew := !slices.Contains(reached, name) || c.before.app(name).backends == 0
+		if id := c.after.app(name).unlimited; id != "" && isNew && name != app && !c.advised[name] {
+			c.advised[name] = true
+			c.say(false, "%s", warnings.LimitAdvice(c.After, name, id))
+		}
+	}
+}

@@ -1,0 +1,57 @@
+package datalayer
+
+import (
+	"context"
+	"errors"
+	"net"
+
+	"github.com/edgeproxy/edgeproxy/gossip/poplist"
+	"github.com/edgeproxy/edgeproxy/proxy/route/escrow"
+)
+
+// POPs implements poplist.Source.
+func (d *Database) POPs() *poplist.List {
+	if r := d.Replication(); r != nil {
+		return r.POPs()
+	}
+	return &poplist.List{}
+}
+
+// Send sends a message to another POP. It does not wait, and the message may be lost.
+func (d *Database) Send(peer, key string, body []byte) {
+	if r := d.Replication(); r != nil {
+		r.Send(peer, key, body)
+	}
+}
+
+// OpenTunnel opens a connection to another POP for clients of this one.
+func (d *Database) OpenTunnel(ctx context.Context, pop string) (net.Conn, error) {
+	if r := d.Replication(); r != nil {
+		return r.OpenTunnel(ctx, pop)
+	}
+	return nil, errors.New("this POP is not part of the mesh")
+}
+
+// HasRows returns false while this POP has no rows and waits for those of the other POPs.
+func (d *Database) HasRows() bool {
+	r := d.Replication()
+	return r == nil || r.HasRows()
+}
+
+// RightsMesh implements meshwide.EscrowPeers. It needs a replication.
+func (d *Database) RightsMesh() escrow.Mesh { return d.Replication().RightsMesh() }
+
+// AnycastTag implements anycast.Mesh.
+func (d *Database) AnycastTag() string {
+	if r := d.Replication(); r != nil {
+		return r.Membership.Anycast()
+	}
+	return ""
+}
+
+// SetAnycastTag implements anycast.Mesh.
+func (d *Database) SetAnycastTag(tag string) {
+	if r := d.Replication(); r != nil {
+		r.Membership.SetAnycast(tag)
+	}
+}

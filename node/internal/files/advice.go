@@ -1,0 +1,95 @@
+package files
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"net/url"
+	"slices"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/human"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/files/fileserver"
+	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
+)
+
+const (
+	surveyTime = 2 * time.Second
+	maxNamed   = 20 // files in one sentence
+)
+
+// SurveyPHP returns sentences about the links and .htaccess files of a PHP site of this POP.
+func (s *Servers) SurveyPHP(ctx context.Context, b *mesh.Backend) (warnings, notes []string) {
+	if s.checkOwn(b) != nil {
+		return nil, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, surveyTime)
+	defer cancel()
+	found, hasEnded := within(surveyTime+checkTimeout, func() fileserver.Survey { return s.dirOf(b).Survey(ctx) })
+	warn := func(text string, names []string) {
+		if len(names) > 0 {
+			warnings = append(warnings, text+": "+human.List(names, maxNamed))
+		}
+	}
+	warn("these links get 404; add only targets that are public to the setting php_link_roots", found.RefusedLinks)
+	warn("the POP does not obey all rules of these files, so what they close may be public; "+ignoredRemedy,
+		withLines(slices.Collect(s.unanswered(b, found.Ignored)), found.Ignored))
+	warn("the POP does not obey all rules of these files, so their directories stay closed as their parents are; Require all granted opens one", found.FailToOpen)
+	warn("these files ask for a password or an address, so what they protect gets 404 unless its route has --user, --forward-auth, --client-ca or --allow",
+		slices.DeleteFunc(found.NeedGuard, func(name string) bool { return s.hasRoute(b, name) }))
+	warn("these files cannot be read, so they close their directories; use chmod o+r", found.Unreadable)
+	if found.IsPartial || !hasEnded {
+		notes = append(notes, "only a part of "+b.Files+" was searched for links and .htaccess files")
+	}
+	return warnings, notes
+}
+
+// WhyHidden returns why a PHP site of this POP gives 404 for an escaped path, or "". See httpmsg.FileOpened for opened.
+func (s *Servers) WhyHidden(b *mesh.Backend, path, opened string) string {
+	u, err := url.ParseRequestURI(path)
+	if err != nil || s.checkOwn(b) != nil {
+		return ""
+	}
+	r := &http.Request{Method: http.MethodGet, URL: u, Header: http.Header{httpmsg.FileOpened: {opened}}}
+	hasGuard := func(implied string) bool { return s.restrictAll(b, u.EscapedPath(), implied) }
+	why, _ := within(checkTimeout, func() string { return s.dirOf(b).WhyHidden(r, hasGuard) })
+	return why
+}
+
+// within returns the result of read, unless its file system takes longer than limit.
+func within[T any](limit time.Duration, read func() T) (result T, hasEnded bool) {
+	done := make(chan T, 1)
+	go func() { done <- read() }()
+	select {
+	case result = <-done:
+		return result, true
+	case <-time.After(limit):
+		return result, false
+	}
+}
+
+// findProblem updates the problem of a port with PHP, and its ignored rules. It does not wait for the file system.
+func (s *Servers) findProblem(p *port) {
+	if b := p.backend.Load(); b.RunsPHP() && !p.findsProblem.Swap(true) {
+		go func() {
+			defer p.findsProblem.Store(false)
+			p.problem.Store(s.dirOf(b).Problem())
+			s.refreshIgnored(b)
+		}()
+	}
+}
+
+// PHPProblems returns a warning for each enabled PHP site that loses pages by mistake.
+func (s *Servers) PHPProblems() (all []api.Warning) {
+	for _, p := range s.served.Range {
+		b := p.(*port).backend.Load()
+		problem, _ := p.(*port).problem.Load().(string)
+		if problem != "" && b.RunsPHP() && b.Healthy {
+			all = append(all, api.Warning{App: b.App, Subject: b.ID, Text: "backend " + b.ID + ": " + problem})
+		}
+	}
+	slices.SortFunc(all, func(a, b api.Warning) int { return cmp.Compare(a.Subject, b.Subject) })
+	return all
+}

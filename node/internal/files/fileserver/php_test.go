@@ -1,0 +1,172 @@
+package fileserver_test
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"net/http/httptest"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/node/internal/files/fileserver"
+	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
+)
+
+const denial = "Require all denied\n"
+
+func phpSite(top string, linkRoots ...string) fileserver.Dir {
+	d := site(top)
+	d.PHP, d.Access = true, d.Access.ForPHP(linkRoots, true)
+	return d
+}
+
+// expectResults checks for each path a part of "runs NAME", or of the status and the reason for it.
+func expectResults(t *testing.T, d fileserver.Dir, wants map[string]string) {
+	t.Helper()
+	for path, want := range wants {
+		var got string
+		if script, res := d.ScriptOrFile(httptest.NewRequest("GET", path, nil)); script != nil {
+			got = "runs " + script.Name + "; " + cmp.Or(script.GuardReason, "for all")
+		} else {
+			res.Body.Close()
+			got = fmt.Sprint(res.StatusCode, " ", res.Header.Get(httpmsg.FileHidden))
+		}
+		if !strings.Contains(got, want) {
+			t.Errorf("%s: %s, want %s", path, got, want)
+		}
+	}
+}
+
+func writeHtaccess(t *testing.T, dir, text string) {
+	must(t, os.WriteFile(dir+"/.htaccess", []byte(text), 0o644))
+}
+
+func TestChangedHtaccessAppliesAtOnce(t *testing.T) {
+	d := phpSite(tree(t, "srv/site/a/b/x", "srv/site/a/b/y"))
+	for _, name := range []string{"x", "y", "x"} { // the size stays, and the time may
+		writeHtaccess(t, d.Path+"/a", denial+"<Files "+name+">\nRequire all granted\n</Files>")
+		wants := map[string]string{"/a/b/x": "404", "/a/b/y": "404"}
+		wants["/a/b/"+name] = "200"
+		expectResults(t, d, wants)
+	}
+}
+
+func TestHtaccessClosesTheRequestedPathBelowTheTop(t *testing.T) {
+	d := phpSite(tree(t, "srv/site/index.php", "srv/site/data/index.php", "srv/site/data/a/index.html", "srv/site/media -> data/a"))
+	writeHtaccess(t, d.Path, denial)
+	writeHtaccess(t, d.Path+"/data", denial)
+	const closed = `404 "data/.htaccess" denies it`
+	expectResults(t, d, map[string]string{"/data/": closed, "/data/index.php/x": closed, "//d%61ta/a/": closed,
+		"/": "runs /index.php", "/data": "runs /index.php", "/media/": "200"})
+	d.Access = d.Access.ForPHP(nil, false)
+	expectResults(t, d, map[string]string{"/data/": "runs /data/index.php", "/data/a/": "200"})
+}
+
+func TestFrontControllerGetsTheRulesOfTheRequestedPath(t *testing.T) {
+	d := phpSite(tree(t, "srv/site/index.php", "srv/site/admin/a/x", "srv/site/vendor/x", "srv/site/sub/x", "srv/site/api/x"))
+	writeHtaccess(t, d.Path+"/admin", "Require valid-user\n<Files *.json>\n"+denial+"</Files>\n<Files login>\nRequire all granted\n</Files>")
+	writeHtaccess(t, d.Path+"/api", "<Files keys>\nRequire local\n</Files>")
+	writeHtaccess(t, d.Path+"/vendor", denial+"php_flag engine off")
+	writeHtaccess(t, d.Path+"/sub", "RewriteRule ^secret - [F]")
+	d.WhyHidden(httptest.NewRequest("GET", "/sub/x", nil), nil)
+	if got := d.Ignored(); len(got) > 0 {
+		t.Errorf("an explanation has noted %v", got)
+	}
+	const guarded, open = `runs /index.php; "admin/.htaccess" admits only`, "runs /index.php; for all"
+	expectResults(t, d, map[string]string{"/admin": guarded, "/admin/": guarded, "//admin%2Fusers/7": guarded, "/admin/a/x/y": guarded,
+		"/admin/users.json": guarded, "/admin/users/login": guarded, "/admin/" + strings.Repeat("a", 300): guarded, "/admin/gone.php": guarded,
+		"/admin/login": open, "/admin/login/reset": open, "/administration": open, "/vendor/login": open, "/sub/secret": open,
+		"/api/keys/7": "admits only", "/api/users": open})
+	if got := fmt.Sprint(d.Ignored()); got != "map[sub/.htaccess:1]" {
+		t.Errorf("the ignored files are %s", got)
+	}
+	d.Access = d.Access.ForPHP(nil, false)
+	expectResults(t, d, map[string]string{"/admin/users": open})
+}
+
+func TestDeniedIndexScriptLeavesTheIndexPage(t *testing.T) {
+	d := phpSite(tree(t, "srv/site/a/index.php", "srv/site/a/index.html", "srv/site/a/b/index.php"))
+	writeHtaccess(t, d.Path+"/a", "<Files *.php>\n"+denial+"</Files>")
+	expectResults(t, d, map[string]string{"/a/": "200", "/a": "301", "/a/index.php": "404", "/a/b/": "denies it"})
+}
+
+func TestUnreadableHtaccessIsAProblemUntilItIsMended(t *testing.T) {
+	d := phpSite(tree(t, "srv/site/a/x"))
+	writeHtaccess(t, d.Path+"/a", strings.Repeat("\n", 65<<10)) // root ignores permissions
+	expectResults(t, d, map[string]string{"/a/x": `404 "a/.htaccess" cannot be read`})
+	before := d.Problem()
+	writeHtaccess(t, d.Path+"/a", "")
+	if after := d.Problem(); !strings.Contains(before, "chmod") || after != "" {
+		t.Errorf("the problem is %q, and then %q", before, after)
+	}
+}
+
+func TestLinksLeadOnlyIntoLinkRoots(t *testing.T) {
+	top := tree(t, "share/a.css", "share/.env", "share/own.php", "share/upload.php", "share2/a.css", "etc/a.css", "etc/a.php", "pop/key", "pop/a/b",
+		"srv/site/all -> @", "srv/site/env -> @/share/.env", "srv/site/source -> @/etc/a.php")
+	d := phpSite(top, top+"/share", top+"/etc/a.css", top+"/etc/a.php", top+"/pop")
+	d.Access = d.Access.Except([]string{top + "/pop/key"})
+	if os.Geteuid() == 0 {
+		must(t, os.Chown(top+"/share/upload.php", 33, 33))
+		expectResults(t, d, map[string]string{"/all/share/own.php": "runs"})
+	}
+	expectResults(t, d, map[string]string{"/all/share/a.css": "200", "/all/etc/a.css": "200", "/all/share/upload.php": "if root owns it",
+		"/all/share2/a.css": "php_link_roots", "/env": "404", "/source": "404", "/all/pop/a/b": "404"})
+	d.PHP = false
+	if status := request(d, "GET", "/all/share/a.css").Code; status != 404 {
+		t.Errorf("without PHP a link gets %d", status)
+	}
+}
+
+func TestSurveyNamesRefusedLinksAndIgnoredRules(t *testing.T) {
+	top := tree(t, "code/index.php", "share/office/x", "srv/site/index.php -> @/code/index.php", "srv/site/lib -> @/share",
+		"srv/site/loop -> .", "srv/site/data/out -> @/code", "srv/site/odd/.htaccess/x", "srv/site/data/env/x")
+	d := phpSite(top, top+"/share")
+	writeHtaccess(t, d.Path, denial)
+	writeHtaccess(t, d.Path+"/data", denial)
+	writeHtaccess(t, d.Path+"/data/env", "Require env known")
+	writeHtaccess(t, d.Path+"/lib/office", "Require ip 192.0.2.1")
+	want := "{[index.php -> " + top + "/code/index.php] map[.htaccess:0] [lib/office/.htaccess] [data/env/.htaccess:1] [odd/.htaccess] false}"
+	if got := fmt.Sprint(d.Survey(t.Context())); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+	if got := d.Problem(); !strings.Contains(got, "php_link_roots") {
+		t.Errorf("the problem is %q", got)
+	}
+}
+
+func TestSurveyNamesEachHtaccessThatLeavesTooMuchPublic(t *testing.T) {
+	d := phpSite(tree(t, "srv/site/a/x", "srv/site/closed/deep/a/x"))
+	writeHtaccess(t, d.Path+"/closed", "<Files *>\n"+denial+"</Files>")
+	const inOpen, inClosed, grant = "a/.htaccess", "closed/deep/a/.htaccess", "<Files logo.png>\nRequire all granted\n</Files>\n"
+	for text, want := range map[string]string{
+		denial + grant:            "",
+		grant + "SetHandler None": inOpen + " " + inClosed,
+		"RemoveHandler .php":      inOpen,
+		"Deny from 192.0.2.1":     inOpen,
+		"ExpiresActive On":        "",
+	} {
+		writeHtaccess(t, d.Path+"/a", text)
+		writeHtaccess(t, d.Path+"/closed/deep/a", text)
+		if got := strings.Join(slices.Sorted(maps.Keys(d.Survey(t.Context()).Ignored)), " "); got != want {
+			t.Errorf("%q: the survey names %q, want %q", text, got, want)
+		}
+	}
+}
+
+func TestSurveyNamesTheTopOnlyIfItRestricts(t *testing.T) {
+	d := phpSite(tree(t, "srv/site/index.php"))
+	for text, want := range map[string]int{
+		"RewriteEngine On\nRewriteRule . /index.php [L]": 0,
+		"RewriteRule ^vendor/ - [L,F]":                   1,
+		"<Files debug.log>\n" + denial + "</Files>":      1,
+		"Require valid-user":                             1,
+	} {
+		writeHtaccess(t, d.Path, text)
+		if got := d.Survey(t.Context()).Ignored; len(got) != want {
+			t.Errorf("%q: the survey names %v", text, got)
+		}
+	}
+}

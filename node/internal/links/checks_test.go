@@ -1,0 +1,25 @@
+package links
+
+import (
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/proxy/backlog"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/rs/zerolog"
+)
+
+func TestCheckReachesItsBackendWithoutAGate(t *testing.T) {
+	snap, router := tunnelSnapshot(), route.NewRouter(route.NewAffinity(0, 1))
+	snap.Services[0].HTTP = "1.1"
+	router.Update(snap, time.Now())
+	cfg := Config{Gates: new(backlog.Gates), ConnectTimeout: func() time.Duration { return time.Second }, CheckDescriptors: func() error { return nil }}
+	links := New(cfg, nil, router, nil, zerolog.Nop())
+	defer links.Close()
+	for id, wantGate := range map[string]bool{"ours": true, checkPrefix + "ours": false} {
+		_, _, err := links.awaitBackend(id)
+		if hasGate := links.gateOf(id) != nil; err != nil || hasGate != wantGate {
+			t.Errorf("%q: gate %v, %v", id, hasGate, err)
+		}
+	}
+}

@@ -1,0 +1,60 @@
+package readiness_test
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/loops"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
+	"github.com/edgeproxy/edgeproxy/node/internal/readiness"
+	"github.com/rs/zerolog"
+)
+
+// stuckPOP has a data layer that is stuck and cannot be replaced.
+type stuckPOP struct {
+	writeTime           time.Duration
+	accept              uint64 // odd: it is stuck too
+	notified, replacing atomic.Bool
+}
+
+func (p *stuckPOP) DataLayer() readiness.DataLayer { return p }
+func (p *stuckPOP) AcceptProgress() uint64         { return p.accept }
+func (p *stuckPOP) TestDisk()                      { time.Sleep(p.writeTime) }
+func (p *stuckPOP) NotifyAlive()                   { p.notified.Store(true) }
+func (p *stuckPOP) Replaced() bool                 { return false }
+
+func (p *stuckPOP) Loops() []*loops.ProgressWatch {
+	return []*loops.ProgressWatch{{Name: "database", At: func() uint64 { return 1 }}}
+}
+
+func (p *stuckPOP) Replace(context.Context) error {
+	p.replacing.Store(true)
+	return errors.New("the database is locked")
+}
+
+func TestOnlyAHungDiskPreventsARestart(t *testing.T) {
+	for name, c := range map[string]struct {
+		pop                 *stuckPOP
+		notified, replacing bool
+	}{
+		"deadlock":                 {&stuckPOP{}, false, true},
+		"deadlock and a slow disk": {&stuckPOP{writeTime: 3 * time.Second}, false, true},
+		"hung disk":                {&stuckPOP{writeTime: time.Hour}, true, false},
+		"disk that crawls":         {&stuckPOP{writeTime: 15 * time.Second}, true, false},
+		"hung disk and no accept":  {&stuckPOP{writeTime: time.Hour, accept: 1}, false, false},
+	} {
+		testkit.InVirtualTime(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+			defer cancel()
+			time.AfterFunc(time.Minute, func() { c.pop.notified.Store(false) })
+			readiness.NewWatchdog(readiness.DefaultWatchdogLimits, c.pop, zerolog.Nop()).Run(ctx)
+			if notified, replacing := c.pop.notified.Load(), c.pop.replacing.Load(); notified != c.notified || replacing != c.replacing {
+				t.Errorf("%s: notified is %v, and replacing %v", name, notified, replacing)
+			}
+			time.Sleep(c.pop.writeTime)
+		})
+	}
+}

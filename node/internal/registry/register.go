@@ -1,0 +1,213 @@
+package registry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/crdt/history"
+	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/registry/expiry"
+	"github.com/edgeproxy/edgeproxy/node/internal/tables"
+	"github.com/edgeproxy/edgeproxy/node/internal/tables/defaultapps"
+)
+
+// agentMarks writes the marks of the default listener for the changes of agents.
+var agentMarks = defaultapps.Keeper{IsAgent: true}
+
+// Register writes a registration. For an existing backend it changes only the fields that
+// are given. healthy, deleted and draining belong to the operator, so agents never set
+// them.
+func (r *Registry) Register(ctx context.Context, set api.Registration) error {
+	columns, options, err := set.Columns()
+	if err != nil {
+		return err
+	}
+	if set.ID == nil {
+		return &mesh.FieldError{Field: "id", Message: "is missing; give the backend's ID"}
+	}
+	id := *set.ID
+	now := heartbeat{at: r.replication.Now(), failing: set.Failing}
+	err = r.cfg.Write(byPOP(ctx), func(tx *sqlite.Tx) error {
+		row, exists, err := tx.Get(sqlite.Backends, id)
+		if err != nil {
+			return err
+		}
+		_, registered, err := tx.Get(sqlite.Registrations, id)
+		if err != nil {
+			return err
+		}
+		if !registered { // before the first sync, a new row could undo an operator's changes at another POP
+			if err := r.replication.Incomplete(); err != nil {
+				return err
+			}
+		}
+		registration := r.columns(now)
+		switch {
+		case exists && !registered:
+			return fmt.Errorf("%w: %s is static (added by an operator): choose another ID, or remove that backend first (edgeproxy backend remove)", api.ErrExists, id)
+		case !exists:
+			if err := tables.CheckNewBackendID(id); err != nil {
+				return err
+			}
+			if set.Region == nil && set.App != nil {
+				columns["region"] = string(r.router.Snapshot().Self.Region)
+			}
+			if columns, options, err = tables.BackendWithDefaults(tx, columns, options); err != nil {
+				return err
+			}
+		}
+		before, _ := mesh.ParseBackend(row)
+		b, err := tables.ParseBackend(id, row, columns, options)
+		if err != nil {
+			return err
+		}
+		if !b.Transport.IsPlainTCP() {
+			return &mesh.FieldError{Field: "ip", Message: "is not an IP address; only an operator can give a backend a Unix socket or TLS"}
+		}
+		if b.Host != "" {
+			return &mesh.FieldError{Field: "ip", Message: fmt.Sprintf("%q is not an IP address; only an operator can give a backend a host name", b.Host)}
+		}
+		if b.At, err = r.putPOP(tx, set, b); err != nil {
+			return err
+		}
+		if b.Addr != before.Addr || !expiry.IsNewest(r.router.Snapshot(), &b) { // it becomes the newest there
+			registration["registered_ms"] = now.at.UnixMilli()
+		}
+		if set.OwnAppOnly && sharesAddr(r.router.Snapshot(), b) {
+			registration["registered_ms"] = nil // a registration without a time replaces no other one
+		}
+		if !exists && set.App == nil {
+			return &mesh.FieldError{Field: "app", Message: "is missing; give the app that the backend serves, or \"\" if your POPs do not separate backends by app"}
+		}
+		if reason := r.cfg.LoopGuard.AgentRefusal(r.router.Snapshot().Services, b.Addr); reason != "" {
+			return &mesh.FieldError{Field: "ip", Message: reason}
+		}
+		if err := agentMarks.KeepForBackend(tx, id, func() error { return tables.PutBackend(tx, id, columns, options) }); err != nil {
+			return err
+		}
+		return tx.Put(sqlite.Registrations, id, registration)
+	})
+	if errors.Is(err, api.ErrUnavailable) && r.isRepeated(set) { // a restarted agent sends no heartbeat until it has registered
+		now.unwritten, now.isNews = true, true
+		r.recordHeartbeat(id, now)
+	}
+	if err != nil {
+		return err
+	}
+	r.cfg.Counts.Registrations.Add(1)
+	r.recordHeartbeat(id, now)
+	if r.loader.Unexpire(id) {
+		return r.refreshSnapshot(ctx)
+	}
+	return nil
+}
+
+// isRepeated reports whether the backend is already registered at this address.
+func (r *Registry) isRepeated(set api.Registration) bool {
+	b, ok := r.router.Snapshot().Backend(*set.ID)
+	return ok && b.Registration != nil && set.Addr != nil && *set.Addr == b.Addr.String()
+}
+
+// recordHeartbeat keeps a heartbeat in memory, unless there is a later one.
+func (r *Registry) recordHeartbeat(id string, h heartbeat) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if !r.heartbeats[id].at.After(h.at) {
+		r.heartbeats[id] = h
+	}
+}
+
+// putPOP records that only this POP reaches a local backend, or only its region a private one, and returns its
+// Backend.At. Any other registration keeps the stored value, so a forgotten flag opens no address to other POPs.
+func (r *Registry) putPOP(tx *sqlite.Tx, set api.Registration, b mesh.Backend) (string, error) {
+	at, err := tables.StoredPOP(tx, b.ID)
+	if err != nil {
+		return "", err
+	}
+	b.At = at
+	region := b.Region
+	if set.Region == nil {
+		region = r.router.Snapshot().Self.Region
+	}
+	if stored := mesh.ReachRegion(b.At); stored != "" && stored != region {
+		const text = "%w: %s is in the private network of region %s, not %s: give the agent another --id, or the right --region"
+		return "", fmt.Errorf(text, api.ErrExists, b.ID, stored, region)
+	}
+	if !set.Local && !set.Private {
+		return b.At, b.CheckAddress()
+	}
+	pop, backend := r.cfg.Self, b.Addr.Addr()
+	if set.Private && !backend.IsLoopback() {
+		pop = mesh.ReachOfRegion(region)
+	}
+	agent, _ := netip.ParseAddrPort(set.From) // the zero value is beside no POP
+	if (set.Local || backend.IsLoopback()) && !isBeside(ownNetworks(), agent.Addr().Unmap(), backend) {
+		return "", &mesh.FieldError{Field: "local", Message: fmt.Sprintf("the agent at %s is not on the machine of POP %s, and that POP shares no local "+
+			"network with both the agent and the backend %s: run a POP on the backend's machine, or publish the port of the backend's container", agent.Addr(), r.cfg.Self, backend)}
+	}
+	return pop, tx.Put(sqlite.BackendPops, *set.ID, map[string]any{"pop": pop})
+}
+
+// isBeside reports whether the backend's address means the same to the agent and to a POP with these networks.
+// It does not if two machines are in one network, and each has its own containers.
+func isBeside(networks []netip.Prefix, agent, backend netip.Addr) bool {
+	return agent.IsLoopback() || slices.ContainsFunc(networks, func(n netip.Prefix) bool {
+		return n.Addr() == agent || n.Contains(agent) && n.Contains(backend)
+	})
+}
+
+// ownNetworks returns the addresses of this machine, each with the length of its network's prefix.
+func ownNetworks() (networks []netip.Prefix) {
+	addrs, _ := net.InterfaceAddrs() // without them, only agents on loopback are beside the POP
+	for _, a := range addrs {
+		if n, err := netip.ParsePrefix(a.String()); err == nil {
+			networks = append(networks, n)
+		}
+	}
+	return networks
+}
+
+// sharesAddr reports whether a backend of another app has registered at the address of b.
+func sharesAddr(snap *mesh.Snapshot, b mesh.Backend) bool {
+	return mesh.Any(expiry.AtAddress(snap, b.Addr), func(other *mesh.Backend) bool {
+		return other.Endpoint() == b.Endpoint() && other.App != b.App
+	})
+}
+
+// Unregister deletes a registered backend if it has the address at, or any address if at is the zero
+// value. It returns api.ErrNotFound or api.ErrConflict otherwise.
+func Unregister(tx *sqlite.Tx, id string, at netip.AddrPort) error {
+	row, exists, err := tx.Get(sqlite.Backends, id)
+	if err != nil {
+		return err
+	}
+	_, registered, err := tx.Get(sqlite.Registrations, id)
+	switch {
+	case err != nil:
+		return err
+	case !exists:
+		return api.NotFound("backend", id)
+	case !registered:
+		return fmt.Errorf("%w: backend %s is static (added by an operator), so an agent cannot unregister it", api.ErrConflict, id)
+	}
+	if b, err := mesh.ParseBackend(row); at.IsValid() && (err != nil || b.Addr != netip.AddrPortFrom(at.Addr().Unmap(), at.Port())) { // IPv4-mapped addresses are stored as IPv4
+		return fmt.Errorf("%w: backend %s is registered at another address, %s", api.ErrConflict, id, b.Addr)
+	}
+	return deleteBackend(tx, id)
+}
+
+// deleteBackend deletes the rows of a backend. If the default listener serves its app, it does so again when a backend returns.
+func deleteBackend(tx *sqlite.Tx, id string) error {
+	return agentMarks.KeepForBackend(tx, id, func() error { return tables.DeleteBackend(tx, id) })
+}
+
+// byPOP returns a context for changes that are not an operator's, for the history.
+func byPOP(ctx context.Context) context.Context {
+	return history.WithAuthor(ctx, history.Author{Via: history.ViaPOP})
+}

@@ -1,0 +1,59 @@
+package replication
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/gossip"
+	"github.com/edgeproxy/edgeproxy/gossip/poplist"
+	"github.com/edgeproxy/edgeproxy/gossip/questions"
+)
+
+// stopNoticeTimeout is the longest time by which the notice delays a shutdown.
+const stopNoticeTimeout = 500 * time.Millisecond
+
+// AddStopNotice makes a POP remember which others have stopped, for poplist.List.Stopped. It returns the function that
+// tells them that this one has. Call that after the last client is gone, and not if a successor serves.
+// An ephemeral POP also leaves the mesh then.
+func AddStopNotice(x *questions.Exchange, current func() *Replication) (send func(context.Context)) {
+	tell := questions.Add(x, "stopped", "noted", func(_ context.Context, peer, nonce string) (bool, error) {
+		r := current()
+		r.knownPeers.SetStopped(peer, nonce)
+		r.Membership.popList.Store(nil)
+		r.Membership.Refresh() // saves it
+		return true, nil
+	})
+	notify := func(ctx context.Context, r *Replication) {
+		pops, names := r.runningPeers()
+		if len(pops) == 0 || r.knownPeers.SetNotified(names, r.Membership.nonce) != nil {
+			return // the next process would not know that purges can skip it
+		}
+		ctx, cancel := context.WithTimeout(ctx, stopNoticeTimeout)
+		defer cancel()
+		noted, silent := tell(ctx, pops, r.Membership.nonce)
+		tooOld := slices.DeleteFunc(names, func(name string) bool { return noted[name] || slices.Contains(silent, name) })
+		_ = r.knownPeers.SetNotified(tooOld, "") // a failure costs only cache hits
+	}
+	return func(ctx context.Context) {
+		switch r := current(); {
+		case r == nil:
+		case r.cfg.Settings.Ephemeral:
+			r.endEphemeral(ctx, func() { notify(ctx, r) })
+		default:
+			notify(ctx, r)
+		}
+	}
+}
+
+// runningPeers returns the live POPs that have neither stopped nor lost their record stream, and their names.
+func (r *Replication) runningPeers() (pops []poplist.POP, names []string) {
+	list, streams := r.POPs(), r.streams.Peers()
+	for _, p := range list.Alive {
+		lost := slices.ContainsFunc(streams, func(s gossip.PeerStatus) bool { return s.Node == p.Name && !s.Connected })
+		if !lost && !slices.Contains(list.Stopped, p.Name) {
+			pops, names = append(pops, p), append(names, p.Name)
+		}
+	}
+	return pops, names
+}

@@ -1,0 +1,67 @@
+package warnings
+
+import (
+	"fmt"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/human"
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+func affinityQueues(v *view) (all []api.Warning) {
+	const text = "%s: affinity keeps clients waiting at %s, which has %d requests while %s has %d; %s"
+	for _, q := range v.Queues {
+		remedy, command := "set --hard to the number of each backend's workers", setCommand(v.snap, q.Busy)+" --hard WORKERS"
+		if !q.ByCookie && v.snap.Service(q.Service).AffinityKey == "" { // a cookie has no TTL, and keys need theirs
+			remedy = "if the app needs no sticky sessions, set --affinity-ttl 0; otherwise " + remedy
+			command = "edgeproxy service set " + human.ShellQuote(q.Service) + " --affinity-ttl 0"
+		}
+		all = append(all, api.Warning{App: q.Service, Command: command, Text: fmt.Sprintf(text, q.Service, q.Busy, q.AtBusy, q.Idle, q.AtIdle, remedy)})
+	}
+	return all
+}
+
+// keysNotMeshWide returns one warning for the services whose affinity keys a large mesh with POPs of 1.1 does not share.
+func keysNotMeshWide(v *view) []api.Warning {
+	var apps []string
+	for i := range v.snap.Services {
+		if s := &v.snap.Services[i]; s.AffinityKey != "" && !hasNoTTL(s) {
+			apps = append(apps, s.App)
+		}
+	}
+	cause := olderInLargeMesh(v)
+	if len(apps) == 0 || cause == "" {
+		return nil
+	}
+	return []api.Warning{{Text: "the affinity keys of " + Names(apps) + " are shared only within small regions" + cause}}
+}
+
+func hasNoTTL(s *mesh.Service) bool { return s.AffinityTTL != nil && *s.AffinityTTL == 0 }
+
+// UnlearnedKeys returns a note if a change leaves a service unable to bind the keys that its app assigns.
+func UnlearnedKeys(snap *mesh.Snapshot, app string, set api.ServicePatch) []string {
+	s := snap.Service(app)
+	source, _ := mesh.ParseKeySource(s.AffinityKey) // package mesh has checked it
+	mayBeAssigned := source.Kind == mesh.KeyHeader || source.Kind == mesh.KeyCookie
+	if !mayBeAssigned || !hasNoTTL(&s) || set.AffinityKey == nil && set.AffinityTTL == nil {
+		return nil
+	}
+	return []string{fmt.Sprintf("with an affinity TTL of 0, the POPs cannot learn a key that the app assigns, so its client may reach another backend; "+
+		"if the app sets the %s %s, give --affinity-ttl the length of a session", source.Kind, source.Name)}
+}
+
+// IgnoredAffinity returns a note if a change sets an affinity TTL or key that does not apply at the listener.
+func (d DefaultListener) IgnoredAffinity(snap *mesh.Snapshot, app string, set api.ServicePatch) []string {
+	setsTTL, setsKey := set.AffinityTTL != nil && *set.AffinityTTL >= 0, set.AffinityKey != nil && snap.Service(app).AffinityKey != ""
+	subject := "--affinity-ttl has"
+	switch {
+	case !setsTTL && !setsKey || d.App == app || !d.Serves(snap, app):
+		return nil
+	case setsTTL && setsKey:
+		subject = "--affinity-key and --affinity-ttl have"
+	case setsKey:
+		subject = "--affinity-key has"
+	}
+	return []string{subject + " no effect at the default listener, which uses the POP's binding_ttl_secs; " +
+		"let clients connect to a --listen address of the service"}
+}

@@ -1,0 +1,55 @@
+package warnings
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/crdt/history"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
+	"github.com/edgeproxy/edgeproxy/mesh/schema"
+)
+
+// lastChange returns a clause about the last change that concerns an app's clients in the day before t, or "".
+func lastChange(v *view, app string, t time.Time) string {
+	apps := append(dispatch.Senders(v.snap, app), app)
+	for _, way := range dispatch.Needed(v.snap, new(v.snap.Service(app))) {
+		apps = slices.Concat(apps, way.Regular(), []string{way.Target.App})
+	}
+	if app == "" {
+		apps = append(apps, v.Listener.Apps(v.snap)...)
+	}
+	matches := func(r history.Row) bool { return concerns(v.snap, r, apps) }
+	for _, c := range v.POP.Changes(t.Add(-24 * time.Hour)) {
+		// t is rounded down, and is one tick old. A restore has no rows.
+		if distance := t.Sub(time.UnixMilli(c.At)); distance > -2*time.Second && (len(c.Rows) == 0 || slices.ContainsFunc(c.Rows, matches)) {
+			return fmt.Sprintf(", %s after the change %s", max(distance, time.Second).Round(time.Second), c.ID)
+		}
+	}
+	return ""
+}
+
+// concerns reports whether a row is or was a service, a backend or a client rule of one of the apps.
+func concerns(snap *mesh.Snapshot, r history.Row, apps []string) bool {
+	key, _ := r.Key.Any().(string)
+	if r.Table == "options" {
+		r.Table, key, _ = schema.CutOptionID(key)
+	} else if t := mesh.Tables.Get(r.Table); t != nil && t.Extends != "" {
+		r.Table = t.Extends
+	}
+	if r.Table == "client_rules" {
+		apps = slices.Concat(apps, []string{""}) // a rule for all apps
+	}
+	if i := slices.IndexFunc(r.Cells, func(c history.Cell) bool { return c.Column == "app" }); i >= 0 {
+		return slices.ContainsFunc(apps, func(app string) bool { return r.Cells[i].Old.Any() == app || r.Cells[i].New.Any() == app })
+	}
+	switch r.Table {
+	case "backends":
+		b, found := mesh.SampleBackend(snap, key)
+		return found && slices.Contains(apps, b.App)
+	case "client_rules":
+		return !slices.ContainsFunc(snap.ClientRules, func(rule mesh.ClientRule) bool { return rule.ID == key && !slices.Contains(apps, rule.App) })
+	}
+	return r.Table == "services" && slices.Contains(apps, key)
+}

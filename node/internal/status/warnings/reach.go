@@ -1,0 +1,179 @@
+package warnings
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/human"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
+)
+
+// DefaultListener is the default listener of a POP.
+type DefaultListener struct {
+	Addr string // "" if the POP has none
+	App  string // the setting app: "" for the apps without a listener of their own, one app, or listeners.AllApps
+}
+
+// Serves reports whether the listener serves an app.
+func (d DefaultListener) Serves(snap *mesh.Snapshot, app string) bool {
+	return d.Addr != "" && dispatch.AtDefault(snap, d.App, app)
+}
+
+// Omits reports whether the listener would serve an app after "service set --default".
+func (d DefaultListener) Omits(snap *mesh.Snapshot, app string) bool {
+	return d.Addr != "" && d.App == "" && dispatch.NeedsDefault(snap, app)
+}
+
+// Apps returns the apps with backends that the listener serves, sorted. A service counts if it sends clients to such an app.
+func (d DefaultListener) Apps(snap *mesh.Snapshot) (apps []string) {
+	for app := range snap.Backends.Where(mesh.Existing).Apps() {
+		if d.Serves(snap, app) {
+			apps = append(apps, app)
+		}
+		if sender := snap.NamedBy[app]; sender != "" && d.Serves(snap, sender) {
+			apps = append(apps, sender)
+		}
+	}
+	slices.Sort(apps)
+	return slices.Compact(apps)
+}
+
+// waitingApp returns an app with backends that lacks only --default. It returns "" if any listener has an app.
+func (d DefaultListener) waitingApp(snap *mesh.Snapshot) string {
+	if slices.ContainsFunc(snap.Services, func(s mesh.Service) bool { return len(s.Listen) > 0 }) {
+		return ""
+	}
+	if app := dispatch.AwaitsDefault(snap); app != "" && d.Omits(snap, app) && len(d.Apps(snap)) == 0 {
+		return app
+	}
+	return ""
+}
+
+// IsLoopback reports whether only clients on the POP's own machine can connect to a listen address.
+func IsLoopback(addr string) bool {
+	at, err := netip.ParseAddrPort(addr)
+	return err == nil && at.Addr().IsLoopback()
+}
+
+// Reach returns a sentence that says where clients reach an app.
+func (d DefaultListener) Reach(snap *mesh.Snapshot, app string) string {
+	subject := "app " + app
+	if app == "" {
+		subject = "a backend without an app"
+	}
+	if why := snap.Closed[app]; why != "" {
+		return fmt.Sprintf("no listener serves %s: %s", subject, why)
+	}
+	var places []string
+	addrs := slices.Clone(snap.Service(app).Listen)
+	if s := snap.Service(app); len(s.Listen) > 0 {
+		place := Names(s.Listen) + " of any POP"
+		if len(s.SNI) > 0 && !slices.Contains(s.SNI, "*") {
+			place += " and asks for " + Names(s.SNI)
+		}
+		places = append(places, place)
+	}
+	if d.Serves(snap, app) {
+		places, addrs = append(places, "the default listener of a POP ("+d.Addr+" here)"), append(addrs, d.Addr)
+	}
+	switch {
+	case len(places) == 0 && app == "":
+		return "no listener of this POP serves " + subject + "; set its app with --app"
+	case len(places) == 0 && snap.NamedBy[app] != "":
+		return fmt.Sprintf("%s gets only the clients that the service %s sends it", subject, snap.NamedBy[app])
+	case len(places) == 0 && (snap.Service(app).Routed || len(dispatch.RoutedFrom(snap, app)) > 0):
+		return subject + " gets only the requests that routes send it"
+	case len(places) == 0 && d.Omits(snap, app):
+		return fmt.Sprintf("no listener of this POP serves %s; to publish it: %s, or --default for the default listener (%s)", subject, listenCommand(app), d.Addr)
+	case len(places) == 0:
+		return fmt.Sprintf("no listener of this POP serves %s; to publish it: %s", subject, listenCommand(app))
+	}
+	clients := "only to a client on a POP's own machine that connects"
+	if slices.ContainsFunc(addrs, func(addr string) bool { return !IsLoopback(addr) }) {
+		clients = "to every client that connects"
+	}
+	sentence := subject + " is open " + clients + " to " + strings.Join(places, ", or to ")
+	if slices.ContainsFunc(snap.ClientRules, func(r mesh.ClientRule) bool { return !r.Allow && (r.App == "" || r.App == app) }) {
+		sentence += ", unless a client rule denies it"
+	} else if s := snap.Service(app); s.Maintenance {
+		sentence += ", but is in maintenance"
+	} else if slices.ContainsFunc(s.Routes, closesPath) {
+		sentence += ", unless a route denies it"
+	}
+	return sentence
+}
+
+// closedApps warns of apps that are closed by mistake.
+func closedApps(v *view) (all []api.Warning) {
+	for app := range v.snap.Closed {
+		if !v.snap.Service(app).Private {
+			all = append(all, api.Warning{App: app, Text: v.Listener.Reach(v.snap, app)})
+		}
+	}
+	return all
+}
+
+// appsMixed warns of several apps at the default listener, unless the operator has chosen its apps.
+func appsMixed(v *view) []api.Warning {
+	if v.Listener.App != "" {
+		return nil
+	}
+	if mixed := v.atDefault.get(v.Listener, v.snap); len(mixed) > 1 {
+		return []api.Warning{MixWarning(mixed, "")}
+	}
+	return nil
+}
+
+// listenerApps keeps the result of DefaultListener.Apps, which reads all apps. It is safe for concurrent use.
+type listenerApps struct {
+	mu       sync.Mutex
+	listener DefaultListener
+	snap     *mesh.Snapshot
+	existing mesh.Backends // of snap
+	apps     []string
+}
+
+func (l *listenerApps) get(d DefaultListener, snap *mesh.Snapshot) []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	existing := snap.Backends.Where(mesh.Existing)
+	if d != l.listener || !snap.SharesServices(l.snap) || !haveSameApps(existing, l.existing) {
+		l.apps = d.Apps(snap)
+	}
+	l.listener, l.snap, l.existing = d, snap, existing
+	return l.apps
+}
+
+func haveSameApps(a, b mesh.Backends) bool {
+	for app := range a.AppsSince(b) {
+		if a.HasApp(app) != b.HasApp(app) {
+			return false
+		}
+	}
+	return true
+}
+
+// MixWarning returns the warning about two or more apps at the default listener. Its command moves the app that
+// was changed, if that is one of them.
+func MixWarning(mixed []string, changed string) api.Warning {
+	if changed == "" || !slices.Contains(mixed, changed) {
+		changed = mixed[len(mixed)-1]
+	}
+	names := slices.Clone(mixed)
+	names[0] = cmp.Or(names[0], "(no app)")
+	return api.Warning{
+		Subject: "default listener",
+		Text:    "the default listener mixes the apps " + Names(names) + ", so a client of one can get a backend of another; give all apps but one their own listener, or make them --private",
+		Command: listenCommand(changed),
+	}
+}
+
+func listenCommand(app string) string {
+	return "edgeproxy service set " + human.ShellQuote(app) + " --listen :PORT"
+}

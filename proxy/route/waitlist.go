@@ -1,0 +1,124 @@
+package route
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/loops"
+)
+
+// This file connects the queues of a POP with the goroutine that reports its load. While a request of any POP
+// waits for a slot, that slot should move by events, not by the ticks of three timers.
+//
+//	list.Add(queue, app) // a queue, for its first request; Remove follows its last
+//	list.Nudge()         // a slot is free, or a report has come
+//
+//	<-list.Nudges()      // the reporter: wait until list.Earliest, call Router.Report, send the report,
+//	list.Serve()         // and let the queues use the new ceilings
+//
+// Package route decides which POP gets a slot, and how often the reporter may be nudged.
+
+// WaitQueue holds requests that wait for a slot.
+type WaitQueue interface {
+	// Serve gives free slots to its requests. It may call the Waitlist.
+	Serve()
+	// Len returns the number of its requests. It must take no lock.
+	Len() int
+}
+
+// Waitlist has the queues of a POP that are not empty. It is safe for concurrent use.
+type Waitlist struct {
+	Unheard Unheard // makes the clients of a successor wait
+
+	nudges      chan struct{}
+	takesNudges atomic.Bool
+
+	mu       sync.Mutex // no other lock is taken under it
+	apps     map[WaitQueue]string
+	earliest time.Time
+}
+
+// NewWaitlist returns an empty list, which ignores nudges until Pace allows them.
+func NewWaitlist() *Waitlist {
+	return &Waitlist{nudges: make(chan struct{}, 1), apps: map[WaitQueue]string{}}
+}
+
+// Add records that requests for an app wait in the queue.
+func (l *Waitlist) Add(q WaitQueue, app string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.apps[q] = app
+	l.Nudge()
+}
+
+// Remove records that the queue is empty.
+func (l *Waitlist) Remove(q WaitQueue) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.apps, q)
+	l.Nudge()
+}
+
+// Apps returns the apps for which requests wait, in any order.
+func (l *Waitlist) Apps() []string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Collect(maps.Values(l.apps))
+}
+
+// Length returns the number of requests that wait for an app.
+func (l *Waitlist) Length(app string) (n int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for q, name := range l.apps {
+		if name == app {
+			n += q.Len()
+		}
+	}
+	return n
+}
+
+// Serve is ServeNow if nudges are allowed. Otherwise each request finds its slot by polling.
+func (l *Waitlist) Serve() {
+	if l.takesNudges.Load() {
+		l.ServeNow()
+	}
+}
+
+// ServeNow calls WaitQueue.Serve for each queue.
+func (l *Waitlist) ServeNow() {
+	l.mu.Lock()
+	queues := slices.Collect(maps.Keys(l.apps))
+	l.mu.Unlock()
+	for _, q := range queues {
+		q.Serve()
+	}
+}
+
+// Nudge asks for a report before the next tick. It never blocks.
+func (l *Waitlist) Nudge() {
+	if l.takesNudges.Load() {
+		loops.Wake(l.nudges)
+	}
+}
+
+// Nudges returns the channel to which Nudge sends. It is for one receiver.
+func (l *Waitlist) Nudges() <-chan struct{} { return l.nudges }
+
+// Pace sets whether nudges are allowed, and the result of Earliest.
+func (l *Waitlist) Pace(takesNudges bool, earliest time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.earliest = earliest
+	l.takesNudges.Store(takesNudges)
+}
+
+// Earliest returns the time before which a nudge must not lead to a report.
+func (l *Waitlist) Earliest() time.Time {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.earliest
+}
