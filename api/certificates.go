@@ -6,18 +6,8 @@ import (
 	"time"
 )
 
-// revokeTimeout is how long a POP waits for the authority when it revokes certificates.
-const revokeTimeout = time.Minute
-
-// Certificates contains the operations on certificates. Implementations are safe for concurrent use.
-type Certificates interface {
-	// Certificates returns the certificate files of this POP and the ordered certificates that services need.
-	Certificates(ctx context.Context) ([]CertificateState, error)
-	// RenewCertificates starts orders and returns their certificates. It does not wait for the results.
-	RenewCertificates(ctx context.Context, r Renewal) ([]CertificateState, error) // ErrNotFound
-	// RevokeCertificates returns the certificates that the authority has revoked.
-	RevokeCertificates(ctx context.Context, r Revocation) ([]CertificateState, error) // ErrNotFound, ErrUnavailable
-}
+// RevokeTimeout is how long a POP waits for the authority when it revokes certificates.
+const RevokeTimeout = time.Minute
 
 // CertificateState describes a certificate file, or an ordered certificate with its orders.
 type CertificateState struct {
@@ -46,29 +36,19 @@ type Revocation struct {
 	Compromised bool   `json:"compromised,omitempty"` // tell the authority that the private keys were stolen
 }
 
-func (s *Server) renewCertificates(r *http.Request, renewal Renewal) ([]CertificateState, error) {
-	all, err := s.cfg.Certificates.RenewCertificates(r.Context(), renewal)
-	return orEmpty(all), err
-}
-
-func (s *Server) revokeCertificates(r *http.Request, revocation Revocation) ([]CertificateState, error) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), revokeTimeout) // what is revoked must be replaced
-	defer cancel()
-	all, err := s.cfg.Certificates.RevokeCertificates(ctx, revocation)
-	return orEmpty(all), err
-}
-
-// Certificates implements Certificates.
+// Certificates returns the certificate files of this POP and the ordered certificates that services need.
 func (c *Client) Certificates(ctx context.Context) ([]CertificateState, error) {
 	return call[[]CertificateState](ctx, c, http.MethodGet, "/api/v1/certificates", nil, nil)
 }
 
-// RenewCertificates implements Certificates.
+// RenewCertificates starts orders and returns their certificates. It does not wait for the results.
+// It can return ErrNotFound.
 func (c *Client) RenewCertificates(ctx context.Context, r Renewal) ([]CertificateState, error) {
 	return call[[]CertificateState](ctx, c, http.MethodPost, "/api/v1/certificates/renew", nil, r)
 }
 
-// RevokeCertificates implements Certificates.
+// RevokeCertificates returns the certificates that the authority has revoked.
+// It can return ErrNotFound or ErrUnavailable.
 func (c *Client) RevokeCertificates(ctx context.Context, r Revocation) ([]CertificateState, error) {
-	return call[[]CertificateState](ctx, c.withTimeout(revokeTimeout+clientTimeout), http.MethodPost, "/api/v1/certificates/revoke", nil, r)
+	return call[[]CertificateState](ctx, c.withTimeout(RevokeTimeout+clientTimeout), http.MethodPost, "/api/v1/certificates/revoke", nil, r)
 }

@@ -11,11 +11,12 @@ import (
 	"sync/atomic"
 
 	"github.com/edgeproxy/edgeproxy/api/runtoken"
+	"github.com/edgeproxy/edgeproxy/internal/netx"
 )
 
-// tokenFileHeader is in the response to GET /health of a POP without api_token. It has the path of the
+// HeaderTokenFile is in the response to GET /health of a POP without api_token. It has the path of the
 // POP's token file, escaped as in a URL.
-const tokenFileHeader = "Edgeproxy-Token-File"
+const HeaderTokenFile = "Edgeproxy-Token-File"
 
 // LocalTokens says where a client that was given no token looks for one. Only a POP with api_token needs
 // this, because any other names its token file itself.
@@ -82,7 +83,7 @@ func (c *Client) do(req *http.Request) (*http.Response, error) {
 	}
 	c.found.file.Store(nil)
 	second, err := c.withToken(req)
-	if err != nil || bearerToken(second) == bearerToken(first) {
+	if err != nil || sentToken(second) == sentToken(first) {
 		return resp, nil
 	}
 	resp.Body.Close()
@@ -93,7 +94,7 @@ func (c *Client) do(req *http.Request) (*http.Response, error) {
 func (c *Client) sendAuthorized(req *http.Request) (*http.Response, error) {
 	client := c.http
 	if c.token == "" {
-		client.Transport = c.found.transportFor(bearerToken(req))
+		client.Transport = c.found.transportFor(sentToken(req))
 	}
 	return client.Do(req)
 }
@@ -143,7 +144,7 @@ func (c *Client) askForTokenFile(ctx context.Context) (string, error) {
 	if path := c.found.file.Load(); path != nil {
 		return *path, nil
 	}
-	if !isLoopback(c.Addr()) {
+	if !netx.IsLoopback(c.Addr()) {
 		return "", nil
 	}
 	req, err := c.request(ctx, http.MethodGet, "/health", nil, nil)
@@ -156,7 +157,7 @@ func (c *Client) askForTokenFile(ctx context.Context) (string, error) {
 		return "", err
 	}
 	resp.Body.Close()
-	path, _ := url.PathUnescape(resp.Header.Get(tokenFileHeader)) // empty if it is invalid
+	path, _ := url.PathUnescape(resp.Header.Get(HeaderTokenFile)) // empty if it is invalid
 	c.found.file.Store(&path)
 	return path, nil
 }
@@ -179,4 +180,9 @@ func dialAddr(listen string) string {
 		return "127.0.0.1:" + base.Port() // a POP listens only there
 	}
 	return base.Host
+}
+
+// sentToken returns the token that withToken has given a request.
+func sentToken(req *http.Request) string {
+	return strings.TrimPrefix(req.Header.Get("Authorization"), "Bearer ")
 }

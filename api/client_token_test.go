@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,46 +14,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/api/runtoken"
-	"github.com/rs/zerolog"
 )
-
-// asOwner returns the handler of a server, to whose requests it adds the run token.
-func asOwner(cfg Config, pop POP) http.Handler {
-	cfg.RunToken = "run"
-	next := New(cfg, pop, zerolog.Nop()).handler()
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		r.Header.Set("Authorization", "Bearer run")
-		next.ServeHTTP(w, r)
-	})
-}
-
-func TestWithoutTokenOnlyReadRoutesPass(t *testing.T) {
-	s := New(Config{RunToken: "run"}, nil, zerolog.Nop())
-	endpoints := s.endpoints()
-	for i := range endpoints {
-		endpoints[i].handler = func(w http.ResponseWriter, r *http.Request) {
-			if seesSecrets(r) || seesPaths(r.Context()) {
-				w.WriteHeader(http.StatusAccepted)
-			}
-		}
-	}
-	handler := s.authorize(endpoints)
-	for _, e := range endpoints {
-		method, path, _ := strings.Cut(e.pattern, " ")
-		anonymous := http.StatusUnauthorized
-		if e.role == RoleRead && method == http.MethodGet {
-			anonymous = http.StatusOK
-		}
-		for token, want := range map[string]int{"": anonymous, "of-an-earlier-run": anonymous, "run": http.StatusAccepted} {
-			w, r := httptest.NewRecorder(), httptest.NewRequest(method, path, nil)
-			r.Header.Set("Authorization", "Bearer "+token)
-			handler.ServeHTTP(w, r)
-			if w.Code != want {
-				t.Errorf("%s with the token %q: %d, want %d", e.pattern, token, w.Code, want)
-			}
-		}
-	}
-}
 
 // tokenServer names a token file, records the other requests, and refuses them.
 type tokenServer struct {
@@ -65,16 +27,15 @@ type tokenServer struct {
 
 func startTokenServer(t *testing.T, namesFile bool) *tokenServer {
 	s := &tokenServer{db: filepath.Join(t.TempDir(), "ró uting.db"), namesFile: namesFile, onRequest: func() {}}
-	health := New(Config{RunTokenFile: runtoken.Path(s.db)}, nil, zerolog.Nop()).handler()
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/health" {
 			s.peers = append(s.peers, r.RemoteAddr)
 			body, _ := io.ReadAll(r.Body)
-			s.tokens, s.bodies = append(s.tokens, bearerToken(r)), append(s.bodies, string(body))
+			s.tokens, s.bodies = append(s.tokens, sentToken(r)), append(s.bodies, string(body))
 			s.onRequest()
 			w.WriteHeader(http.StatusUnauthorized) // no body, so the connection could be used again
 		} else if s.namesFile {
-			health.ServeHTTP(w, r)
+			w.Header().Set(HeaderTokenFile, (&url.URL{Path: runtoken.Path(s.db)}).EscapedPath())
 		}
 	}))
 	t.Cleanup(server.Close)

@@ -16,7 +16,7 @@ func TestExplainKeySendsOnlyTheHash(t *testing.T) {
 		_, _ = w.Write([]byte("{}")) // if it fails, so does the call
 	}))
 	defer pop.Close()
-	_, err := ExplainRequest(t.Context(), dialTest(t, pop.URL, "s3cret"), netip.IPv4Unspecified(), "chat", "", RequestDetails{KeyHash: mesh.Hash("abc")})
+	_, err := dialTest(t, pop.URL, "s3cret").ExplainRequest(t.Context(), netip.IPv4Unspecified(), "chat", RequestDetails{KeyHash: mesh.Hash("abc")})
 	if err != nil {
 		t.Fatal(err)
 	}

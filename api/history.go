@@ -2,27 +2,13 @@ package api
 
 import (
 	"context"
-	"fmt"
 	"net/http"
 	"net/url"
 	"strconv"
-	"strings"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/crdt/history"
-	"github.com/edgeproxy/edgeproxy/internal/human"
-	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/internal/wire"
 )
-
-// History contains the changes that operators made on all POPs. Implementations are safe for
-// concurrent use.
-type History interface {
-	Changes(ctx context.Context, q ChangeQuery) ([]Change, error) // the latest first
-	Undo(ctx context.Context, u Undo) (Undone, error)             // ErrNotFound
-	// LossesSince returns a warning for each app that has lost most of its serving backends because
-	// of changes since start.
-	LossesSince(ctx context.Context, start time.Time) []string
-}
 
 // ChangeQuery selects changes. The zero value selects the latest ones.
 type ChangeQuery struct {
@@ -84,92 +70,14 @@ type Skipped struct {
 // undoTimeout is the client's timeout. It is long because a change can have many rows.
 const undoTimeout = 2 * time.Minute
 
-// warningHeader is a response header with a warning about a change, for responses without a body.
-const warningHeader = "Edgeproxy-Warning"
+// HeaderWarning is a response header with a warning about a change, for responses without a body.
+const HeaderWarning = "Edgeproxy-Warning"
 
-// noteHeader is like warningHeader, for what else clients notice.
-const noteHeader = "Edgeproxy-Note"
+// HeaderNote is like HeaderWarning, for what else clients notice.
+const HeaderNote = "Edgeproxy-Note"
 
-// effectWatcher is a POP that can say what a change does to clients.
-type effectWatcher interface {
-	WatchEffects(backends ...string) func() (warnings, notes []string)
-}
-
-// watchEffects is called before a change whose response has no place for warnings. The function that it returns is
-// called after the change, and sets the headers.
-func (s *Server) watchEffects(w http.ResponseWriter, backends ...string) func() {
-	pop, ok := s.pop.(effectWatcher)
-	if !ok {
-		return func() {}
-	}
-	effects := pop.WatchEffects(backends...)
-	return func() { w.Header()[warningHeader], w.Header()[noteHeader] = effects() }
-}
-
-// userHeader is a request header with the user of the command line, as user@machine.
-const userHeader = "Edgeproxy-User"
-
-// withAuthor returns r with the author of its changes in the context, for the history. token is the
-// name of the request's token, or "" if it has none.
-func withAuthor(r *http.Request, token string) *http.Request {
-	a := history.Author{Name: token, Via: history.ViaAPI}
-	if user := r.Header.Get(userHeader); user != "" {
-		a.Via = history.ViaCLI
-		if token == "" {
-			a.Name = mesh.Shorten(user, 128)
-		}
-	}
-	return r.WithContext(history.WithAuthor(r.Context(), a))
-}
-
-// lossesSince returns the warnings of History.LossesSince, or none without a history.
-func (s *Server) lossesSince(ctx context.Context, start time.Time) []string {
-	if s.cfg.History == nil {
-		return nil
-	}
-	return s.cfg.History.LossesSince(ctx, start)
-}
-
-func (s *Server) changes(w http.ResponseWriter, r *http.Request) {
-	query, err := parseParameters(r, "change", "since", "table", "id", "limit")
-	q := ChangeQuery{Change: query.Get("change"), Table: query.Get("table"), ID: query.Get("id")}
-	if text := query.Get("since"); err == nil && text != "" {
-		if q.Since, err = human.ParseDuration(text); err != nil || q.Since < 0 {
-			err = &mesh.FieldError{Field: "since", Message: strconv.Quote(text) + " is not a duration, such as 90s, 15m or 24h"}
-		}
-	}
-	if err == nil {
-		q.Limit, err = parseLimit(query)
-	}
-	var changes []Change
-	if err == nil {
-		changes, err = s.cfg.History.Changes(r.Context(), q)
-	}
-	s.respond(w, http.StatusOK, orEmpty(changes), err)
-}
-
-// maxUndone is the number of changes that the store can undo at once.
-const maxUndone = 100
-
-func (s *Server) undo(w http.ResponseWriter, r *http.Request) {
-	body, err := decode[Undo](http.MaxBytesReader(w, r.Body, maxBody))
-	if err == nil && len(body.Changes) == 0 {
-		err = &mesh.FieldError{Field: "changes", Message: "the list is empty: give the changes to undo; GET /api/v1/history lists the changes"}
-	}
-	if n := len(body.Changes); n > maxUndone {
-		err = &mesh.FieldError{Field: "changes", Message: fmt.Sprintf("%d changes are too many for one undo: the limit is %d", n, maxUndone)}
-	}
-	var undone Undone
-	start := time.Now()
-	if err == nil {
-		undone, err = s.cfg.History.Undo(r.Context(), body)
-	}
-	if err == nil && undone.Change != "" {
-		undone.Warnings = append(undone.Warnings, s.lossesSince(r.Context(), start)...)
-		s.log.Info().Str("undone", strings.Join(body.Changes, " ")).Str("change", undone.Change).Int("rows", undone.Rows).Msg("an admin API request has undone earlier changes")
-	}
-	s.respond(w, http.StatusOK, undone, err)
-}
+// HeaderUser is a request header with the user of the command line, as user@machine.
+const HeaderUser = "Edgeproxy-User"
 
 // Changes returns the changes by operators, the latest first.
 func (c *Client) Changes(ctx context.Context, q ChangeQuery) ([]Change, error) {
@@ -186,7 +94,7 @@ func (c *Client) Changes(ctx context.Context, q ChangeQuery) ([]Change, error) {
 		query.Set("limit", strconv.Itoa(q.Limit))
 	}
 	changes, err := call[[]Change](ctx, c, http.MethodGet, "/api/v1/history", query, nil)
-	return orEmpty(changes), err
+	return wire.OrEmpty(changes), err
 }
 
 // Undo undoes changes, or returns what that would write.

@@ -1,12 +1,5 @@
 package api
 
-import "net/http"
-
-// Recent contains statistics of the last hour. Implementations are safe for concurrent use.
-type Recent interface {
-	LastHour() Hour
-}
-
 // Hour is the response to GET /api/v1/hour: the numbers of open connections of all POPs in the last
 // hour.
 type Hour struct {
@@ -14,8 +7,4 @@ type Hour struct {
 	Connections []int64 `json:"connections"` // the newest last; fewer if the POP has not run for an hour
 	Age         float64 `json:"age_secs"`    // of the newest value in Connections
 	Current     int64   `json:"current"`     // the connections now
-}
-
-func (s *Server) hour(w http.ResponseWriter, _ *http.Request) {
-	writeJSON(w, http.StatusOK, s.cfg.Recent.LastHour())
 }

@@ -1,35 +1,9 @@
 package api
 
 import (
-	"context"
 	"errors"
-	"io"
 	"time"
 )
-
-// Mesh contains the operations that need a running POP of the mesh. Implementations are safe for
-// concurrent use. Their errors wrap the errors of POP or ErrConflict where a comment names one.
-type Mesh interface {
-	Load(ctx context.Context) (Load, error)
-	Members(ctx context.Context) ([]Member, error)
-	Forget(ctx context.Context, node string) error // ErrNotFound; ErrConflict if the member is alive
-	Leave(ctx context.Context) error               // returns before the POP has stopped
-	Upgrade(ctx context.Context) (Upgrade, error)  // returns before the new process serves; ErrConflict if no upgrade is possible
-
-	Keys(ctx context.Context) ([]ClusterKey, error)
-	AddKey(ctx context.Context, key string) (ClusterKey, error) // key is 32 bytes in base64
-	UseKey(ctx context.Context, id string, force bool) error    // ErrNotFound; ErrConflict if a member does not have the key
-	RemoveKey(ctx context.Context, id string, force bool) error // ErrNotFound; ErrConflict if the key is in use
-
-	Quarantine(ctx context.Context) ([]Quarantined, error)
-	Release(ctx context.Context, row string) error // ErrNotFound
-	Drop(ctx context.Context, row string) error    // ErrNotFound
-
-	Overlay
-
-	// Backup writes a consistent copy of the routing database.
-	Backup(ctx context.Context, to io.Writer) error
-}
 
 // Upgrade is the response to POST /api/v1/upgrade. It describes the new process.
 type Upgrade struct {
@@ -100,4 +74,15 @@ type PeerStatus struct {
 	Offset    float64 `json:"clock_offset_ms"`
 	Error     string  `json:"error,omitempty"` // why it is not connected
 	Via       string  `json:"via,omitempty"`   // the third POP, if the peer is reached by a detour
+}
+
+// AddKeyRequest is the body of POST /api/v1/keys.
+type AddKeyRequest struct {
+	Key string `json:"key"`
+}
+
+// RowRequest is the body of a request about a quarantined record. The row is not in the path,
+// because its name can contain any characters.
+type RowRequest struct {
+	Row string `json:"row"`
 }

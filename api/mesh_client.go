@@ -7,55 +7,57 @@ import (
 	"net/http"
 	"net/url"
 
+	"github.com/edgeproxy/edgeproxy/internal/wire"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
-// Load implements Mesh.
+// Load returns the open connections of all POPs.
 func (c *Client) Load(ctx context.Context) (Load, error) {
 	l, err := call[Load](ctx, c, http.MethodGet, "/api/v1/load", nil, nil)
-	l.POPs, l.Backends = orEmpty(l.POPs), orEmpty(l.Backends)
+	l.POPs, l.Backends = wire.OrEmpty(l.POPs), wire.OrEmpty(l.Backends)
 	return l, err
 }
 
-// Members implements Mesh.
+// Members returns the members of the gossip pool.
 func (c *Client) Members(ctx context.Context) ([]Member, error) {
 	members, err := call[[]Member](ctx, c, http.MethodGet, "/api/v1/members", nil, nil)
-	return orEmpty(members), err
+	return wire.OrEmpty(members), err
 }
 
-// Forget implements Mesh.
+// Forget removes a member. It returns ErrNotFound, or ErrConflict if the member is alive.
 func (c *Client) Forget(ctx context.Context, node string) error {
 	return c.callNamed(ctx, http.MethodDelete, "members", node, "", nil)
 }
 
-// Leave implements Mesh.
+// Leave makes the POP leave the mesh. It returns before the POP has stopped.
 func (c *Client) Leave(ctx context.Context) error {
 	_, err := call[struct{}](ctx, c, http.MethodPost, "/api/v1/leave", nil, nil)
 	return err
 }
 
-// Upgrade implements Mesh. It waits until the new process has started, up to upgradeTimeout.
+// Upgrade replaces the process of the POP. It returns when the new one has started, before that serves, or ErrConflict
+// if no upgrade is possible.
 func (c *Client) Upgrade(ctx context.Context) (Upgrade, error) {
 	return call[Upgrade](ctx, c.withTimeout(upgradeTimeout), http.MethodPost, "/api/v1/upgrade", nil, nil)
 }
 
-// Keys implements Mesh.
+// Keys returns the keyring, without its secrets.
 func (c *Client) Keys(ctx context.Context) ([]ClusterKey, error) {
 	keys, err := call[[]ClusterKey](ctx, c, http.MethodGet, "/api/v1/keys", nil, nil)
-	return orEmpty(keys), err
+	return wire.OrEmpty(keys), err
 }
 
-// AddKey implements Mesh.
+// AddKey adds a cluster key of 32 bytes in base64.
 func (c *Client) AddKey(ctx context.Context, key string) (ClusterKey, error) {
-	return call[ClusterKey](ctx, c, http.MethodPost, "/api/v1/keys", nil, addKeyRequest{key})
+	return call[ClusterKey](ctx, c, http.MethodPost, "/api/v1/keys", nil, AddKeyRequest{key})
 }
 
-// UseKey implements Mesh.
+// UseKey makes a key the primary one. It returns ErrNotFound, or ErrConflict if a member does not have the key.
 func (c *Client) UseKey(ctx context.Context, id string, force bool) error {
 	return c.callNamed(ctx, http.MethodPost, "keys", id, "/use", forceQuery(force))
 }
 
-// RemoveKey implements Mesh.
+// RemoveKey removes a key. It returns ErrNotFound, or ErrConflict if the key is in use.
 func (c *Client) RemoveKey(ctx context.Context, id string, force bool) error {
 	return c.callNamed(ctx, http.MethodDelete, "keys", id, "", forceQuery(force))
 }
@@ -67,25 +69,25 @@ func forceQuery(force bool) url.Values {
 	return nil
 }
 
-// Quarantine implements Mesh.
+// Quarantine returns the records that are not applied because of their timestamps.
 func (c *Client) Quarantine(ctx context.Context) ([]Quarantined, error) {
 	records, err := call[[]Quarantined](ctx, c, http.MethodGet, "/api/v1/quarantine", nil, nil)
-	return orEmpty(records), err
+	return wire.OrEmpty(records), err
 }
 
-// Release implements Mesh.
+// Release applies a quarantined record, or returns ErrNotFound.
 func (c *Client) Release(ctx context.Context, row string) error {
-	_, err := call[struct{}](ctx, c, http.MethodPost, "/api/v1/quarantine/release", nil, rowRequest{row})
+	_, err := call[struct{}](ctx, c, http.MethodPost, "/api/v1/quarantine/release", nil, RowRequest{row})
 	return err
 }
 
-// Drop implements Mesh.
+// Drop discards a quarantined record, or returns ErrNotFound.
 func (c *Client) Drop(ctx context.Context, row string) error {
-	_, err := call[struct{}](ctx, c, http.MethodPost, "/api/v1/quarantine/drop", nil, rowRequest{row})
+	_, err := call[struct{}](ctx, c, http.MethodPost, "/api/v1/quarantine/drop", nil, RowRequest{row})
 	return err
 }
 
-// Backup implements Mesh. It has no timeout.
+// Backup writes a consistent copy of the routing database. It has no timeout.
 func (c *Client) Backup(ctx context.Context, to io.Writer) error {
 	req, err := c.request(ctx, http.MethodGet, "/api/v1/backup", nil, nil)
 	if err != nil {
@@ -97,7 +99,7 @@ func (c *Client) Backup(ctx context.Context, to io.Writer) error {
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		body, err := io.ReadAll(io.LimitReader(resp.Body, maxBody))
+		body, err := io.ReadAll(io.LimitReader(resp.Body, maxErrorBytes))
 		if err != nil {
 			return c.requestError(ctx, err)
 		}

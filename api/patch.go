@@ -1,7 +1,6 @@
 package api
 
 import (
-	"errors"
 	"maps"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -24,32 +23,6 @@ func (p Patch) Columns() (backend, options map[string]any, err error) {
 		backend["wg_ip"], backend["port"] = host, port
 	}
 	return backend, options, nil
-}
-
-// canStopServing reports whether the patch can make a serving backend stop taking new connections.
-func (p Patch) canStopServing() bool {
-	return p.App != nil || p.Addr != nil || p.IP != nil || p.Port != nil || p.POP != nil || p.PHP != nil ||
-		p.Healthy != nil || p.Deleted != nil || p.Draining != nil || p.HealthCheck != nil || p.TLSName != nil || p.Trust != nil
-}
-
-// withRequestField returns err. If err is about a column of the address, it names the field that
-// the request has instead: Addr, IP or Port. isNew is true if the patch creates a backend.
-func (p Patch) withRequestField(err error, isNew bool) error {
-	fe, ok := errors.AsType[*mesh.FieldError](err)
-	if !ok || fe.Field != "wg_ip" && fe.Field != "ip" && fe.Field != "port" {
-		return err
-	}
-	switch {
-	case p.Addr != nil:
-		return &mesh.FieldError{Field: "addr", Message: fe.Message}
-	case fe.Field == "port" || fe.Field == "ip": // from the request or the existing row
-		return fe
-	case p.IP == nil && p.Port == nil && isNew:
-		return &mesh.FieldError{Field: "addr", Message: "is missing; give the backend's address as ip:port, such as 10.50.1.1:8080, or in the fields ip and port"}
-	case p.IP == nil && isNew:
-		return &mesh.FieldError{Field: "ip", Message: "is missing; give the backend's IP address, such as 10.50.1.1"}
-	}
-	return &mesh.FieldError{Field: "ip", Message: fe.Message}
 }
 
 // NewBackend returns the columns of a new backend: those in set and options, and the documented

@@ -5,19 +5,9 @@ import (
 	"net/http"
 	"net/netip"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/wire"
 )
-
-// FrontDoor contains the operations that control which POPs new clients reach.
-type FrontDoor interface {
-	POPs(ctx context.Context) ([]POPInfo, error) // first the POP that responds
-	// DrainPOP takes a POP out of service. It returns ErrNotFound, or ErrConflict if no other POP
-	// is ready and d.Force is not set.
-	DrainPOP(ctx context.Context, node string, d Drain) error
-	EnablePOP(ctx context.Context, node string) error // ends DrainPOP; ErrNotFound
-
-	Zones(ctx context.Context) (Zones, error)
-	SetNameServers(ctx context.Context, pops []string) error // ErrNotFound; ErrConflict if a POP has no public address
-}
 
 // POPInfo is a POP with its state. New clients are sent only to POPs that are ready.
 type POPInfo struct {
@@ -40,25 +30,14 @@ type Drain struct {
 	Force   bool  `json:"force,omitempty"`    // drain the POP even if no other one is ready
 }
 
-func (s *Server) drainPOP(w http.ResponseWriter, r *http.Request) {
-	var d Drain
-	var err error
-	if r.ContentLength != 0 {
-		d, err = decode[Drain](http.MaxBytesReader(w, r.Body, maxBody))
-	}
-	if err == nil {
-		err = s.cfg.FrontDoor.DrainPOP(r.Context(), r.PathValue("node"), d)
-	}
-	s.respondNoContent(w, err)
-}
-
-// POPs implements FrontDoor.
+// POPs returns all POPs with their states, first the one that responds.
 func (c *Client) POPs(ctx context.Context) ([]POPInfo, error) {
 	pops, err := call[[]POPInfo](ctx, c, http.MethodGet, "/api/v1/pops", nil, nil)
-	return orEmpty(pops), err
+	return wire.OrEmpty(pops), err
 }
 
-// DrainPOP implements FrontDoor.
+// DrainPOP takes a POP out of service. It returns ErrNotFound, or ErrConflict if no other POP
+// is ready and d.Force is not set.
 func (c *Client) DrainPOP(ctx context.Context, node string, d Drain) error {
 	path, err := resourcePath("pops", "node", node)
 	if err != nil {
@@ -68,7 +47,7 @@ func (c *Client) DrainPOP(ctx context.Context, node string, d Drain) error {
 	return err
 }
 
-// EnablePOP implements FrontDoor.
+// EnablePOP ends DrainPOP, or returns ErrNotFound.
 func (c *Client) EnablePOP(ctx context.Context, node string) error {
 	return c.callNamed(ctx, http.MethodPost, "pops", node, "/enable", nil)
 }

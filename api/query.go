@@ -4,22 +4,15 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"math"
 	"net/http"
 	"net/url"
 	"strings"
-	"time"
-)
 
-// Queries runs SQL statements that only read. Implementations are safe for concurrent use. The
-// server runs at most maxQueries at the same time.
-type Queries interface {
-	// Query returns a *QueryError or ErrUnavailable if it fails.
-	Query(ctx context.Context, sql string) (QueryAnswer, error)
-}
+	"github.com/edgeproxy/edgeproxy/internal/wire"
+)
 
 // QueryAnswer is the response to GET /api/v1/query.
 type QueryAnswer struct {
@@ -36,64 +29,6 @@ type QueryError struct {
 }
 
 func (e *QueryError) Error() string { return e.Message }
-
-const (
-	// maxSQLBytes limits the body of a request. Queries has a lower limit for statements, with a
-	// better error message.
-	maxSQLBytes = 128 << 10
-	// maxQueries is the number of queries at the same time. Each needs a CPU core, and memory until
-	// the client has read the response.
-	maxQueries = 2
-	// queryWriteTimeout is the time that a client has to read the response.
-	queryWriteTimeout = 10 * time.Second
-)
-
-// query runs the SQL statement from the parameter "sql" or from the body of a POST request.
-func (s *Server) query(w http.ResponseWriter, r *http.Request) {
-	if rejectCrossSite(w, r) {
-		return
-	}
-	allowed := []string{"sql"}
-	if r.Method == http.MethodPost {
-		allowed = nil // the statement is in the body
-	}
-	query, err := parseParameters(r, allowed...)
-	if err != nil {
-		s.respond(w, 0, nil, err)
-		return
-	}
-	sql := query.Get("sql")
-	if r.Method == http.MethodPost {
-		body, err := readBody(w, r, maxSQLBytes)
-		if err != nil {
-			s.respond(w, 0, nil, err)
-			return
-		}
-		sql = string(body)
-	}
-	select {
-	case s.runningQueries <- struct{}{}:
-		defer func() { <-s.runningQueries }()
-	default:
-		s.respond(w, 0, nil, Unavailable(fmt.Sprintf("the limit of %d concurrent queries is reached: try again in a second", maxQueries)))
-		return
-	}
-	result, err := s.cfg.Queries.Query(r.Context(), sql)
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(queryWriteTimeout))
-	if qe, ok := errors.AsType[*QueryError](err); ok {
-		writeError(w, qe.Code, "", qe.Message)
-		return
-	}
-	if err != nil {
-		s.respond(w, 0, nil, err)
-		return
-	}
-	w.Header().Set("Content-Type", "application/json")
-	w.Header().Set("Cache-Control", "no-store")
-	e := json.NewEncoder(w)
-	e.SetEscapeHTML(false) // otherwise "<" has six bytes, and the size of the response is limited
-	_ = e.Encode(result)   // fails only if the client has disconnected
-}
 
 // blob is the JSON form of a binary value.
 type blob struct {
@@ -119,7 +54,7 @@ func EncodeRows(rows [][]any) (json.RawMessage, error) {
 	var b bytes.Buffer
 	e := json.NewEncoder(&b)
 	e.SetEscapeHTML(false)
-	err := e.Encode(orEmpty(rows))
+	err := e.Encode(wire.OrEmpty(rows))
 	return bytes.TrimSpace(b.Bytes()), err
 }
 
@@ -146,7 +81,7 @@ func (a QueryAnswer) Values() ([][]any, error) {
 	return rows, nil
 }
 
-// Query implements Queries.
+// Query returns a *QueryError or ErrUnavailable if it fails.
 func (c *Client) Query(ctx context.Context, sql string) (QueryAnswer, error) {
 	const maxURLQuery = 1 << 10 // bytes that every server and proxy accepts in a URL; longer SQL is in the body
 	req, err := c.request(ctx, http.MethodGet, "/api/v1/query", url.Values{"sql": {sql}}, nil)
@@ -175,6 +110,6 @@ func (c *Client) Query(ctx context.Context, sql string) (QueryAnswer, error) {
 	if err := json.Unmarshal(response, &result); err != nil {
 		return result, fmt.Errorf("the response of %s is not from edgeproxy's admin API (%w): is this the POP's api_addr?", c.Addr(), err)
 	}
-	result.Columns = orEmpty(result.Columns)
+	result.Columns = wire.OrEmpty(result.Columns)
 	return result, nil
 }

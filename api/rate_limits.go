@@ -6,13 +6,6 @@ import (
 	"time"
 )
 
-// Limits contains the operations on clients that the rate limits of routes refuse. Implementations are safe for
-// concurrent use.
-type Limits interface {
-	Limited(q ConnectionQuery) (LimitedClients, error) // uses Client, App and Limit
-	Unban(client string) (Unbanned, error)             // an address or a network
-}
-
 // LimitedClients is the response to GET /api/v1/clients/limited.
 type LimitedClients struct {
 	Total   int             `json:"total"` // also of those not listed
@@ -34,29 +27,9 @@ type Unbanned struct {
 	Silent []string `json:"silent,omitempty"` // POPs that do not answer; they learn of it when they are back
 }
 
-type unbanRequest struct {
+// UnbanRequest is the body of POST /api/v1/clients/unban.
+type UnbanRequest struct {
 	Client string `json:"client"`
-}
-
-func (s *Server) limitedClients(w http.ResponseWriter, r *http.Request) {
-	query, err := parseParameters(r, "client", "app", "limit")
-	q := ConnectionQuery{Client: query.Get("client"), App: query.Get("app")}
-	if err == nil {
-		q.Limit, err = parseLimit(query)
-	}
-	var list LimitedClients
-	if err == nil {
-		list, err = s.cfg.Limits.Limited(q)
-	}
-	s.respond(w, http.StatusOK, list, err)
-}
-
-func (s *Server) unbanClient(r *http.Request, q unbanRequest) (Unbanned, error) {
-	result, err := s.cfg.Limits.Unban(q.Client)
-	if err == nil {
-		s.log.Info().Str("client", q.Client).Int("bans", result.Bans).Msg("client unbanned through the admin API")
-	}
-	return result, err
 }
 
 // LimitedClients returns the clients that rate limits refuse. It uses Client, App and Limit of the query.
@@ -67,5 +40,5 @@ func (c *Client) LimitedClients(ctx context.Context, q ConnectionQuery) (Limited
 
 // Unban ends the bans of an address or a network at all POPs, and resets its counts.
 func (c *Client) Unban(ctx context.Context, client string) (Unbanned, error) {
-	return call[Unbanned](ctx, c, http.MethodPost, "/api/v1/clients/unban", nil, unbanRequest{client})
+	return call[Unbanned](ctx, c, http.MethodPost, "/api/v1/clients/unban", nil, UnbanRequest{client})
 }

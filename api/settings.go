@@ -14,11 +14,6 @@ type Setting struct {
 	RestartNeeded bool `json:"restart_needed"`
 }
 
-// SettingSource lists the settings of a running POP, without secrets. Implementations are safe for concurrent use.
-type SettingSource interface {
-	Settings(ctx context.Context) ([]Setting, error)
-}
-
 // Settings returns the settings with which the POP runs.
 func (c *Client) Settings(ctx context.Context) ([]Setting, error) {
 	return call[[]Setting](ctx, c, http.MethodGet, "/api/v1/settings", nil, nil)

@@ -7,11 +7,6 @@ import (
 	"time"
 )
 
-// TrafficSource adds up the traffic of all POPs. Implementations are safe for concurrent use.
-type TrafficSource interface {
-	Traffic(ctx context.Context) Traffic
-}
-
 // Traffic is the response to GET /api/v1/traffic: the sums over all POPs, each since its process started.
 // A client is a connection, or a request if the service speaks HTTP.
 type Traffic struct {
@@ -51,10 +46,6 @@ type BackendTraffic struct {
 	Failed   uint64 `json:"failed"`  // it could not be connected, or ended the connection without an answer
 	BytesIn  uint64 `json:"bytes_in"`
 	BytesOut uint64 `json:"bytes_out"`
-}
-
-func (s *Server) traffic(w http.ResponseWriter, r *http.Request) {
-	writeJSON(w, http.StatusOK, s.cfg.Traffic.Traffic(r.Context()))
 }
 
 // Traffic returns the traffic of all POPs.

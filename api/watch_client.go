@@ -14,12 +14,14 @@ import (
 )
 
 const (
-	watchTimeout  = 3 * watchHeartbeatInterval // without any event, not even a heartbeat
+	watchTimeout  = 3 * WatchHeartbeatInterval // without any event, not even a heartbeat
 	maxEventBytes = 4 << 20
 )
 
-// Watch calls handle for each event after the one with the ID from. See Watches for other values of
-// from. Watch returns nil after an event of the type "end". Otherwise it returns the error of
+// Watch calls handle for each event after the one with the ID from. If from is "now", it gets only new
+// changes. If from is empty or too old, it first gets all current states.
+//
+// Watch returns nil after an event of the type "end". Otherwise it returns the error of
 // handle, of ctx or of the server, or ErrUnreachable if the connection is lost. It does not
 // reconnect: to continue, call it again with the ID of the last event.
 func (c *Client) Watch(ctx context.Context, from string, f WatchFilter, handle func(Event) error) error {
@@ -61,7 +63,7 @@ func (c *Client) Watch(ctx context.Context, from string, f WatchFilter, handle f
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		body, err := io.ReadAll(io.LimitReader(resp.Body, maxBody))
+		body, err := io.ReadAll(io.LimitReader(resp.Body, maxErrorBytes))
 		if err != nil {
 			return streamError(err)
 		}

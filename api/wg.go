@@ -4,17 +4,9 @@ import (
 	"context"
 	"net/http"
 	"time"
-)
 
-// Overlay contains the operations on the WireGuard overlay.
-type Overlay interface {
-	WG(ctx context.Context) (WG, error)
-	ExportWG(ctx context.Context, name string) (WGFile, error) // ErrNotFound
-	RotateWG(ctx context.Context) (WGRotation, error)          // returns when the new key is in use; ErrConflict if the overlay is off
-	AddWGPeer(ctx context.Context, p WGPeer) (WGPeer, error)   // ErrConflict
-	WGPeers(ctx context.Context) ([]WGPeer, error)
-	RemoveWGPeer(ctx context.Context, name string) error // ErrNotFound
-}
+	"github.com/edgeproxy/edgeproxy/internal/wire"
+)
 
 // WG describes the WireGuard interface of a POP.
 type WG struct {
@@ -73,21 +65,12 @@ type WGRotation struct {
 	Peers []string `json:"peers"` // WGPeers that cannot reach this POP until they get a new WGFile
 }
 
-func (s *Server) exportWG(w http.ResponseWriter, r *http.Request) {
-	v, err := s.cfg.Mesh.ExportWG(r.Context(), r.PathValue("name"))
-	s.respond(w, http.StatusOK, v, err)
-}
-
-func (s *Server) addWGPeer(r *http.Request, p WGPeer) (WGPeer, error) {
-	return s.cfg.Mesh.AddWGPeer(r.Context(), p)
-}
-
-// WG implements Overlay.
+// WG returns the state of the POP's WireGuard interface.
 func (c *Client) WG(ctx context.Context) (WG, error) {
 	return call[WG](ctx, c, http.MethodGet, "/api/v1/wg", nil, nil)
 }
 
-// ExportWG implements Overlay.
+// ExportWG returns the file for wg-quick of a POP or a device, or ErrNotFound.
 func (c *Client) ExportWG(ctx context.Context, name string) (WGFile, error) {
 	path, err := resourcePath("wg/files", "name", name)
 	if err != nil {
@@ -96,23 +79,23 @@ func (c *Client) ExportWG(ctx context.Context, name string) (WGFile, error) {
 	return call[WGFile](ctx, c, http.MethodGet, path, nil, nil)
 }
 
-// RotateWG implements Overlay.
+// RotateWG changes the POP's WireGuard key, and returns when the new one is in use. It returns ErrConflict if the overlay is off.
 func (c *Client) RotateWG(ctx context.Context) (WGRotation, error) {
 	return call[WGRotation](ctx, c, http.MethodPost, "/api/v1/wg/rotate", nil, nil)
 }
 
-// WGPeers implements Overlay.
+// WGPeers returns the WireGuard devices that are not POPs.
 func (c *Client) WGPeers(ctx context.Context) ([]WGPeer, error) {
 	peers, err := call[[]WGPeer](ctx, c, http.MethodGet, "/api/v1/wg/peers", nil, nil)
-	return orEmpty(peers), err
+	return wire.OrEmpty(peers), err
 }
 
-// AddWGPeer implements Overlay.
+// AddWGPeer adds a device. It returns ErrConflict if that would take something from another one.
 func (c *Client) AddWGPeer(ctx context.Context, p WGPeer) (WGPeer, error) {
 	return call[WGPeer](ctx, c, http.MethodPost, "/api/v1/wg/peers", nil, p)
 }
 
-// RemoveWGPeer implements Overlay.
+// RemoveWGPeer removes a device, or returns ErrNotFound.
 func (c *Client) RemoveWGPeer(ctx context.Context, name string) error {
 	path, err := resourcePath("wg/peers", "name", name)
 	if err != nil {

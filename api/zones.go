@@ -3,6 +3,8 @@ package api
 import (
 	"context"
 	"net/http"
+
+	"github.com/edgeproxy/edgeproxy/internal/wire"
 )
 
 // Zones contains the public DNS zones of the mesh and their name servers.
@@ -26,22 +28,14 @@ type NameServers struct {
 	POPs []string `json:"pops"` // that become the name servers, with their public addresses
 }
 
-func (s *Server) setNameServers(w http.ResponseWriter, r *http.Request) {
-	body, err := decode[NameServers](http.MaxBytesReader(w, r.Body, maxBody))
-	if err == nil {
-		err = s.cfg.FrontDoor.SetNameServers(r.Context(), body.POPs)
-	}
-	s.respondNoContent(w, err)
-}
-
-// Zones implements FrontDoor.
+// Zones returns the public zones and their name servers.
 func (c *Client) Zones(ctx context.Context) (Zones, error) {
 	z, err := call[Zones](ctx, c, http.MethodGet, "/api/v1/zones", nil, nil)
-	z.Zones, z.Servers = orEmpty(z.Zones), orEmpty(z.Servers)
+	z.Zones, z.Servers = wire.OrEmpty(z.Zones), wire.OrEmpty(z.Servers)
 	return z, err
 }
 
-// SetNameServers implements FrontDoor.
+// SetNameServers makes these POPs the name servers. It returns ErrNotFound, or ErrConflict if one has no public address.
 func (c *Client) SetNameServers(ctx context.Context, pops []string) error {
 	_, err := call[struct{}](ctx, c, http.MethodPut, "/api/v1/zones/servers", nil, NameServers{pops})
 	return err

@@ -4,36 +4,39 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/geo/steering"
 	"github.com/edgeproxy/edgeproxy/node/internal/anycast"
+	"github.com/edgeproxy/edgeproxy/node/internal/upgrade"
 )
 
-// openAnycast prepares the addresses if there are any.
-func (n *Node) openAnycast(cfg *config.Config) error {
-	if len(cfg.Anycast) == 0 {
-		return nil
+// newAnnouncer prepares the anycast addresses. It returns nil if there are none.
+func newAnnouncer(p *parts, upgrader *upgrade.Upgrader) (*anycast.Announcer, error) {
+	if len(p.cfg.Anycast) == 0 {
+		return nil, nil
 	}
-	addrs, err := anycast.OpenLocalRoutes(cfg.Anycast)
+	routes, err := anycast.OpenLocalRoutes(p.cfg.Anycast)
 	if err != nil {
-		return fmt.Errorf("%s: %w", cfg.Origin("anycast"), err)
+		return nil, fmt.Errorf("%s: %w", p.cfg.Origin("anycast"), err)
 	}
-	n.announcer = anycast.NewAnnouncer(anycast.Config{Self: n.installation.Node, Upgraded: n.opts.Estate.Succeeds(), Now: n.meshTime}, addrs, anycastPOP{n}, &n.db, n.log)
-	return nil
+	cfg := anycast.Config{Self: p.self.Node, Upgraded: p.opts.Estate.Succeeds(), Now: p.meshTime}
+	return anycast.NewAnnouncer(cfg, routes, anycastPOP{p, upgrader}, &p.db, p.log), nil
 }
 
 // anycastPOP implements anycast.POP.
-type anycastPOP struct{ n *Node }
+type anycastPOP struct {
+	*parts
+	upgrader *upgrade.Upgrader
+}
 
-func (p anycastPOP) State() steering.State { return p.n.readiness.State() }
-func (p anycastPOP) Retired() bool         { return p.n.upgrader.Retired() }
-func (p anycastPOP) Dead() map[string]bool { return p.n.health.Dead(p.n.db.POPs().Peers, time.Now()) }
+func (p anycastPOP) State() steering.State { return p.readiness.State() }
+func (p anycastPOP) Retired() bool         { return p.upgrader.Retired() }
+func (p anycastPOP) Dead() map[string]bool { return p.health.Dead(p.db.POPs().Peers, time.Now()) }
 
 // InMaintenance implements anycast.POP.
 func (p anycastPOP) InMaintenance(pop string) bool {
-	_, out := p.n.pops.Maintenance(pop)
+	_, out := p.pops.Maintenance(pop)
 	return out
 }
 
 // ServesApp implements anycast.POP.
-func (p anycastPOP) ServesApp(now time.Time) bool { return p.n.health.ServesApp(now) }
+func (p anycastPOP) ServesApp(now time.Time) bool { return p.health.ServesApp(now) }

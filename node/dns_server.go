@@ -4,24 +4,24 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/node/internal/dns"
 	"github.com/edgeproxy/edgeproxy/node/internal/dns/nameserver"
 )
 
-// openDNS creates the server if DNS is on, for the sockets that are open.
-func (n *Node) openDNS(cfg *config.Config) (err error) {
-	if n.sockets.DNS == nil {
-		return nil
+// newDNSServer returns the server for the sockets that are open, or nil if DNS is off.
+func newDNSServer(p *parts) (*dns.Server, error) {
+	cfg := p.cfg
+	if p.sockets.DNS == nil {
+		return nil, nil
 	}
-	n.dnsServer, err = dns.New(dns.Config{
-		Self: n.configuredPOP(), Upgraded: n.opts.Estate.Succeeds(),
+	server, err := dns.New(dns.Config{
+		Self: p.configuredPOP(), Upgraded: p.opts.Estate.Succeeds(),
 		DNS: nameserver.Config{Domain: cfg.DNSDomain, Overlay: cfg.WGNetworks, Forward: cfg.DNSForward, Public: cfg.PublicZones, Clients: cfg.DNSClients},
-	}, dns.Parts{Mesh: &n.db, Router: n.router, Countries: n.geo, Health: n.health, Overlay: n.overlay, POPs: n.pops, Readiness: n.readiness}, n.log)
+	}, dns.Parts{Mesh: &p.db, Router: p.router, Countries: p.geo, Health: p.health, Overlay: p.overlay, POPs: p.pops, Readiness: p.readiness}, p.log)
 	if err != nil {
-		return fmt.Errorf("%s: %w", cfg.Origin("dns_domain"), err)
+		return nil, fmt.Errorf("%s: %w", cfg.Origin("dns_domain"), err)
 	}
-	return nil
+	return server, nil
 }
 
 // serveDNS answers queries until the POP has drained, because clients must still find it by name. In an

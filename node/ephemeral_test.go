@@ -250,7 +250,7 @@ func TestForgottenPOPStaysDrained(t *testing.T) {
 				before, _ := peer.pops.Maintenance(drained.name)
 				m.net.Partition(peer.ip)
 				time.Sleep(20 * time.Second)
-				m.must(peer.ForgetAll(t.Context(), []string{drained.name, serving.name}))
+				m.must(peer.Parts.Mesh.ForgetAll(t.Context(), []string{drained.name, serving.name}))
 				time.Sleep(away)
 				if deletes := peer.records().Tombstones; (deletes == 0) != (away > time.Minute) {
 					t.Fatalf("%d deletes after %v", deletes, away)
@@ -279,7 +279,7 @@ func TestNewMachineInheritsNoDrain(t *testing.T) {
 		peer.drain(p, 0)
 		p.stop()
 		time.Sleep(15 * time.Second)
-		m.must(peer.Forget(t.Context(), p.name))
+		m.must(peer.Parts.Mesh.Forget(t.Context(), p.name))
 		p.dir = t.TempDir()
 		p.start()
 		m.settle()

@@ -32,7 +32,7 @@ func (n *Node) awaitRows(ctx, accepting context.Context) bool {
 }
 
 // awaitsGuards reports whether this POP is new, and waits for guards in its quarantine.
-func (n *Node) awaitsGuards() bool {
-	r := n.db.Replication()
+func (p *process) awaitsGuards() bool {
+	r := p.db.Replication()
 	return r != nil && len(r.AwaitedGuards()) > 0
 }

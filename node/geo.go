@@ -1,10 +1,8 @@
 package node
 
 import (
-	"context"
 	"fmt"
 
-	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/geo/mmdb"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/meshwide"
@@ -12,22 +10,23 @@ import (
 )
 
 // openGeo opens the country database. A damaged file fails an upgrade, because the old process may have better data.
-func (n *Node) openGeo(cfg *config.Config) error {
-	table, err := countryTable(cfg)
+func (p *process) openGeo() (*mmdb.Resolver, error) {
+	table, err := countryTable(p.cfg)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	log := n.log.With().Str("component", "geo").Logger()
-	onReload := func(info mmdb.Info, err error) {
-		n.followGeo()
-		logGeo(log, info, err)
+	countries, err := mmdb.New(mmdb.Config{Path: p.cfg.GeoIPPath, AllowFallback: !p.opts.Estate.Succeeds()}, table)
+	if err != nil {
+		return nil, err
 	}
-	n.geo, err = mmdb.New(mmdb.Config{Path: cfg.GeoIPPath, AllowFallback: !n.opts.Estate.Succeeds(), OnReload: onReload}, table)
-	if err == nil {
-		n.geo.SetNetworks(regionNetworks(cfg))
-		warnIfIPv4Only(log, n.geo.Info())
-	}
-	return err
+	countries.SetNetworks(regionNetworks(p.cfg))
+	warnIfIPv4Only(p.logOf("geo"), countries.Info())
+	return countries, nil
+}
+
+func (n *Node) onGeoReload(info mmdb.Info, err error) {
+	n.followGeo()
+	logGeo(n.logOf("geo"), info, err)
 }
 
 func logGeo(log zerolog.Logger, info mmdb.Info, err error) {
@@ -47,15 +46,15 @@ func warnIfIPv4Only(log zerolog.Logger, info mmdb.Info) {
 }
 
 // checkGeoFallback returns an error if the country database is damaged and an access rule depends on it.
-func (n *Node) checkGeoFallback(context.Context) error {
-	if !n.geo.IsFallback() {
+func (p *proxyParts) checkGeoFallback() error {
+	if !p.geo.IsFallback() {
 		return nil
 	}
-	if rule := meshwide.NamingCountry(n.router.Snapshot(), n.opts.Now()); rule != "" {
-		return fmt.Errorf("%w (the embedded database cannot replace it, because %s names a country)", n.geo.Err(), rule)
+	if rule := meshwide.NamingCountry(p.router.Snapshot(), p.opts.Now()); rule != "" {
+		return fmt.Errorf("%w (the embedded database cannot replace it, because %s names a country)", p.geo.Err(), rule)
 	}
-	n.log.Error().Err(n.geo.Err()).Msg("the country database is damaged, starting with the embedded one")
-	n.followGeo()
+	p.log.Error().Err(p.geo.Err()).Msg("the country database is damaged, starting with the embedded one")
+	p.clientRules.SetCountriesInDoubt(true)
 	return nil
 }
 
@@ -66,17 +65,17 @@ func (n *Node) followGeo() {
 }
 
 // geoFaults returns a fault if the file of the country database cannot be used.
-func (n *Node) geoFaults() []mesh.Fault {
-	err := n.geo.Err()
+func (p *backendParts) geoFaults() []mesh.Fault {
+	err := p.geo.Err()
 	if err == nil {
 		return nil
 	}
 	effect := "keeps its previous GeoIP data"
-	if n.geo.IsFallback() {
+	if p.geo.IsFallback() {
 		effect = "uses the embedded GeoIP data"
 	}
-	if meshwide.NamingCountry(n.router.Snapshot(), n.opts.Now()) != "" {
-		if n.geo.IsFallback() {
+	if meshwide.NamingCountry(p.router.Snapshot(), p.opts.Now()) != "" {
+		if p.geo.IsFallback() {
 			effect += ", admits no client by country"
 		}
 		effect += " and cannot restart"
@@ -85,6 +84,6 @@ func (n *Node) geoFaults() []mesh.Fault {
 		err = reload.Cause() // effect says the rest, and a fault has little room
 	}
 	f := mesh.NewFault("", "", effect+": "+err.Error())
-	f.POP = n.self.Node
+	f.POP = p.self.Node
 	return []mesh.Fault{f}
 }

@@ -73,7 +73,7 @@ func (m *virtualMesh) machineTime() time.Time {
 func (h *inventor) awaitClocks() {
 	if h.correction.by != 0 && len(h.removed) >= len(h.pops) {
 		for _, dead := range h.removed {
-			h.t.Logf("forget %s: error %v", dead.name, h.pops[0].Forget(h.t.Context(), dead.name))
+			h.t.Logf("forget %s: error %v", dead.name, h.pops[0].Parts.Mesh.Forget(h.t.Context(), dead.name))
 		}
 	}
 	h.await(settleTimeout, h.checkClocks)

@@ -32,7 +32,7 @@ func (h *inventor) installBySuccession() {
 		h.t.Fatal(next.checkReady())
 	}
 	h.kill(old)
-	h.await(settleTimeout, func() error { return next.Forget(h.t.Context(), old.name) })
+	h.await(settleTimeout, func() error { return next.Parts.Mesh.Forget(h.t.Context(), old.name) })
 }
 
 // withEphemeral takes a step at a random ephemeral POP that runs.

@@ -74,7 +74,7 @@ func (h *inventor) restoreOldDisk(p *virtualPOP, id string) {
 // returnWithUpdate starts p with an update, after the mesh has stopped waiting for it. Two days of silence do the same.
 func (h *inventor) returnWithUpdate(p *virtualPOP, id string) {
 	p.editWhileOff(id)
-	h.await(settleTimeout, func() error { return h.pops[0].Forget(h.t.Context(), p.name) })
+	h.await(settleTimeout, func() error { return h.pops[0].Parts.Mesh.Forget(h.t.Context(), p.name) })
 	h.removeAndWait(id)
 	p.start()
 	h.await(settleTimeout, h.checkAllMet) // a forgotten POP would miss a change of keys

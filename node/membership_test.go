@@ -151,8 +151,8 @@ func TestLongPartitionHeals(t *testing.T) {
 				t.Fatalf("%s still expects %v, and keeps %d deletes", p.name, peers, deletes)
 			}
 		}
-		key, err := left.AddKey(t.Context(), newClusterKey())
-		m.must(errors.Join(err, left.UseKey(t.Context(), key.ID, true)))
+		key, err := left.Parts.Mesh.AddKey(t.Context(), newClusterKey())
+		m.must(errors.Join(err, left.Parts.Mesh.UseKey(t.Context(), key.ID, true)))
 		for _, p := range m.pops {
 			p.restartAt(p.ip)
 		}
@@ -165,7 +165,7 @@ func TestLongPartitionHeals(t *testing.T) {
 func TestRemovedPOPStaysOutAfterLongPartition(t *testing.T) {
 	needs.Declare(t, needs.Time, oneSimulation)
 	for name, remove := range map[string]func(p *virtualPOP, name string) error{
-		"forgotten": func(p *virtualPOP, name string) error { return p.Forget(p.mesh.t.Context(), name) },
+		"forgotten": func(p *virtualPOP, name string) error { return p.Parts.Mesh.Forget(p.mesh.t.Context(), name) },
 		"expelled":  (*virtualPOP).expel,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -186,9 +186,9 @@ func TestRemovedPOPStaysOutAfterLongPartition(t *testing.T) {
 }
 
 func (p *virtualPOP) expel(name string) error {
-	plan, err := p.CutOff(p.mesh.t.Context(), []string{name})
+	plan, err := p.Parts.Mesh.CutOff(p.mesh.t.Context(), []string{name})
 	if err == nil {
-		_, err = p.Expel(p.mesh.t.Context(), plan)
+		_, err = p.Parts.Mesh.Expel(p.mesh.t.Context(), plan)
 	}
 	return err
 }
@@ -200,14 +200,14 @@ func TestManyClusterKeys(t *testing.T) {
 		m.net.Partition(a.ip)
 		oldest := a.fillKeyring()[0]
 		b.fillKeyring()
-		if err := a.UseKey(ctx, oldest, false); !errors.Is(err, api.ErrConflict) {
+		if err := a.Parts.Mesh.UseKey(ctx, oldest, false); !errors.Is(err, api.ErrConflict) {
 			t.Errorf("use of a key that the peer lacks: %v", err)
 		}
 		m.net.HealAll()
 		time.Sleep(5 * time.Second)
 		b.stop()
 		time.Sleep(20 * time.Second)
-		if err := a.RemoveKey(ctx, oldest, false); !errors.Is(err, api.ErrConflict) {
+		if err := a.Parts.Mesh.RemoveKey(ctx, oldest, false); !errors.Is(err, api.ErrConflict) {
 			t.Errorf("removal of a key while the peer is off: %v", err)
 		}
 		b.start()
@@ -215,12 +215,12 @@ func TestManyClusterKeys(t *testing.T) {
 		if older := a.db.POPs().Below(protocol.Current); len(older) > 0 {
 			t.Errorf("the keys have displaced the protocol of %v", older)
 		}
-		keys, err := b.Keys(ctx)
+		keys, err := b.Parts.Mesh.Keys(ctx)
 		if len(keys) != 2*identity.MaxLive-1 {
 			t.Fatalf("%d keys: %v", len(keys), err)
 		}
-		m.must(a.UseKey(ctx, oldest, false))
-		m.must(a.RemoveKey(ctx, keys[0].ID, false))
+		m.must(a.Parts.Mesh.UseKey(ctx, oldest, false))
+		m.must(a.Parts.Mesh.RemoveKey(ctx, keys[0].ID, false))
 		m.must(b.create("later"))
 		m.settle()
 	})
@@ -228,7 +228,7 @@ func TestManyClusterKeys(t *testing.T) {
 
 func (p *virtualPOP) fillKeyring() (added []string) {
 	for range identity.MaxLive - 1 {
-		key, err := p.AddKey(p.mesh.t.Context(), newClusterKey())
+		key, err := p.Parts.Mesh.AddKey(p.mesh.t.Context(), newClusterKey())
 		p.mesh.must(err)
 		added = append(added, key.ID)
 	}

@@ -18,18 +18,22 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/installation"
 	"github.com/edgeproxy/edgeproxy/node/internal/tables"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/wg/device"
 	"github.com/rs/zerolog"
 )
 
 // File is a routing database without a daemon. The command line uses it.
 type File struct {
 	db datalayer.Database
-	popAdmin
+	fileAdmin
 }
+
+// fileAdmin is embedded under this name, so that the field is not exported.
+type fileAdmin = admin.Admin
 
 // Status implements api.POP.
 func (f *File) Status(ctx context.Context) (api.Status, error) {
-	st, err := f.popAdmin.Status(ctx)
+	st, err := f.fileAdmin.Status(ctx)
 	st.Reasons = append(st.Reasons, "no daemon is running: this status is read from the database file")
 	return st, err
 }
@@ -65,13 +69,11 @@ func OpenFile(ctx context.Context, cfg *config.Config) (*File, error) {
 	}
 	f := &File{}
 	f.db.Replace(&datalayer.Layer{Store: store, Loader: loader})
-	listen := func() string {
-		if cfg.Listen == config.Off {
-			return ""
-		}
-		return cfg.Listen
+	listen := cfg.Listen
+	if listen == config.Off {
+		listen = ""
 	}
-	f.popAdmin = admin.New(admin.Config{App: cfg.App, Countries: countries, Listen: listen, Now: time.Now, NoMarks: true}, router, &f.db)
+	f.fileAdmin = admin.New(admin.Config{App: cfg.App, Countries: countries, Listen: listen, Now: time.Now, NoMarks: true}, router, &f.db)
 	return f, nil
 }
 
@@ -91,7 +93,7 @@ func Check(ctx context.Context, cfg *config.Config) []Finding {
 	if err := installation.CheckLeft(cfg.DBPath, cfg.Drain, false); err != nil {
 		found = append(found, Finding{Where: "start", Problem: err.Error()})
 	}
-	for _, f := range checkFiles(ctx, cfg, reservedAddrs(Addrs{Listen: cfg.Listen, API: cfg.APIAddr, Gossip: cfg.GossipAddr, Sync: cfg.SyncAddr, DNS: cfg.DNSListen()})) {
+	for _, f := range checkFiles(ctx, cfg, Addrs{Listen: cfg.Listen, API: cfg.APIAddr, Gossip: cfg.GossipAddr, Sync: cfg.SyncAddr, DNS: cfg.DNSListen()}.purposes()) {
 		found = append(found, Finding(f))
 	}
 	return found
@@ -99,3 +101,7 @@ func Check(ctx context.Context, cfg *config.Config) []Finding {
 
 // CheckAdvice returns advice on cfg and the database that it names. Unlike a Finding, it needs no action.
 func CheckAdvice(ctx context.Context, cfg *config.Config) []string { return fileAdvice(ctx, cfg) }
+
+// WGFileForRunning adapts an exported file to a running interface of this machine, see
+// device.ForRunning.
+func WGFileForRunning(file, name string) (string, error) { return device.ForRunning(file, name) }

@@ -87,10 +87,10 @@ func TestPOPThatGotReadyWithoutRowsWaitsForAGuard(t *testing.T) {
 		if refusal := p.upgradeRefusal(); !strings.Contains(refusal, "quarantine") {
 			t.Errorf("the refusal of an upgrade is %q", refusal)
 		}
-		held, err := p.Quarantine(t.Context())
+		held, err := p.Parts.Mesh.Quarantine(t.Context())
 		m.must(err)
 		for _, h := range held {
-			m.must(p.Release(t.Context(), h.Row))
+			m.must(p.Parts.Mesh.Release(t.Context(), h.Row))
 		}
 		m.when(func() bool { return p.isReady() && p.hasGuard() })
 	})
@@ -155,7 +155,7 @@ func TestForgetReachesAPOPWhoseMeshTimeLags(t *testing.T) {
 		m.when(func() bool { return lagging.warns(quarantineWarning) })
 
 		for _, dead := range m.removed {
-			m.must(restarted.Forget(t.Context(), dead.name))
+			m.must(restarted.Parts.Mesh.Forget(t.Context(), dead.name))
 		}
 		m.await(time.Minute, m.checkClocks)
 		m.settle()

@@ -20,7 +20,7 @@ func RunQuery(ctx context.Context, q QueryRequest) QueryReply {
 	return QueryReply(admin.AnswerQuery(ctx, admin.QueryRequest(q)))
 }
 
-// Query implements api.Queries. It runs the query in a process of its own.
-func (n *Node) Query(ctx context.Context, sql string) (api.QueryAnswer, error) {
+// query runs an SQL statement in a process of its own.
+func (n *Node) query(ctx context.Context, sql string) (api.QueryAnswer, error) {
 	return admin.RunQuery(ctx, n.opts.Query, admin.QueryRequest{DB: n.db.Store().Path(), SQL: sql}, n.log)
 }

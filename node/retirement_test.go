@@ -127,7 +127,7 @@ func TestRetirementsOnBothSidesOfAPartition(t *testing.T) {
 	simulate(t, nearby, []string{public, public}, func(t *testing.T, m *virtualMesh) {
 		first, p := m.pops[0], m.pops[1]
 		p.stop()
-		m.await(settleTimeout, func() error { return first.Forget(t.Context(), p.name) })
+		m.await(settleTimeout, func() error { return first.Parts.Mesh.Forget(t.Context(), p.name) })
 		p.start()
 		m.settle()
 		p.restartAt(p.ip) // ends its true warning

@@ -4,21 +4,25 @@ import (
 	"context"
 	"slices"
 
-	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/config"
 )
 
 // configure applies the current configuration and the number of service listeners to the
 // proxy.
-func (n *Node) configure() {
-	cfg := n.latest.Load()
-	s := proxySettings(cfg, int(n.serviceListeners.Load()))
-	n.server.Configure(s)
-	n.health.SetIdleTimeout(cfg.IdleTimeout)
-	n.gates.Off.Store(!cfg.OverloadGate)
-	n.server.Outliers().SetEnabled(cfg.Outliers)
-	n.server.RequestLog().Configure(n.cfg.DBPath+".requests", cfg.KeepRequests)
-	n.router.LimitLoops(loopLimit(s.MaxConnections), cfg.AllowBackends)
+func (p *proxyParts) configure() {
+	cfg := p.latest.Load()
+	s := proxySettings(cfg, int(p.serviceListeners.Load()))
+	p.server.Configure(s)
+	p.health.SetIdleTimeout(cfg.IdleTimeout)
+	p.gates.Off.Store(!cfg.OverloadGate)
+	p.server.Outliers().SetEnabled(cfg.Outliers)
+	p.server.RequestLog().Configure(p.cfg.DBPath+".requests", cfg.KeepRequests)
+	p.router.LimitLoops(loopLimit(s.MaxConnections), cfg.AllowBackends)
+}
+
+func (p *proxyParts) setListenerCount(count int) {
+	p.serviceListeners.Store(int64(count))
+	p.configure()
 }
 
 // Reload applies the settings that can change while the POP runs, and loads the country
@@ -82,30 +86,14 @@ func (n *Node) RejectSettings(err error) {
 }
 
 // waitingSettings returns the keys of the settings in next that only a restart would apply.
-func (n *Node) waitingSettings(next *config.Config) []string {
-	return slices.DeleteFunc(n.cfg.ChangedFrozen(next), func(key string) bool {
-		return key == "cluster_key" && n.isRotatedKey(next.ClusterKey)
+func (p *process) waitingSettings(next *config.Config) []string {
+	return slices.DeleteFunc(p.cfg.ChangedFrozen(next), func(key string) bool {
+		return key == "cluster_key" && p.isRotatedKey(next.ClusterKey)
 	})
 }
 
 // isRotatedKey reports whether a rotation has brought this cluster key already, so that a start with it changes nothing.
-func (n *Node) isRotatedKey(key config.Secret) bool {
-	r := n.db.Replication()
-	return r != nil && n.cfg.ClusterKey != "" && r.KnowsClusterKey(key)
-}
-
-// runningSettings implements api.SettingSource.
-type runningSettings struct{ n *Node }
-
-func (r runningSettings) Settings(context.Context) (list []api.Setting, _ error) {
-	latest := r.n.latest.Load()
-	waiting := r.n.waitingSettings(latest)
-	for _, s := range config.Settings() {
-		cfg := r.n.cfg
-		if s.Live {
-			cfg = latest
-		}
-		list = append(list, api.Setting{Key: s.Key, Value: cfg.Text(s.Key), Origin: cfg.Origin(s.Key), RestartNeeded: slices.Contains(waiting, s.Key)})
-	}
-	return list, nil
+func (p *process) isRotatedKey(key config.Secret) bool {
+	r := p.db.Replication()
+	return r != nil && p.cfg.ClusterKey != "" && r.KnowsClusterKey(key)
 }

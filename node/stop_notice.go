@@ -37,9 +37,9 @@ func (n *Node) untilCachesExpire(ctx context.Context) context.Context {
 
 // inPublicZone reports whether DNS can bring clients to this POP: it has a public address, and a POP answers for
 // a public zone.
-func (n *Node) inPublicZone() bool {
-	answers := len(n.cfg.PublicZones) > 0 || slices.ContainsFunc(n.db.POPs().Peers, func(p poplist.POP) bool { return p.NameServer })
-	return answers && len(n.cfg.PublicAddrs) > 0
+func (p *process) inPublicZone() bool {
+	answers := len(p.cfg.PublicZones) > 0 || slices.ContainsFunc(p.db.POPs().Peers, func(peer poplist.POP) bool { return peer.NameServer })
+	return answers && len(p.cfg.PublicAddrs) > 0
 }
 
 // reportStopped tells the other POPs that this one has served its last client, unless a successor serves.

@@ -12,25 +12,25 @@ import (
 )
 
 // watchedPOP implements readiness.WatchedPOP.
-type watchedPOP struct{ n *Node }
+type watchedPOP struct{ *parts }
 
 // DataLayer implements readiness.WatchedPOP.
-func (p watchedPOP) DataLayer() readiness.DataLayer { return watchedLayer{p.n, p.n.db.Current()} }
+func (p watchedPOP) DataLayer() readiness.DataLayer { return watchedLayer{p.parts, p.db.Current()} }
 
 // AcceptProgress implements readiness.WatchedPOP. The loop has work while connections wait to be
 // accepted. It makes progress while the number of accepted connections, errors and pauses
 // grows.
 func (p watchedPOP) AcceptProgress() uint64 {
-	if p.n.readiness.Starting() || !p.n.server.Waiting(p.n.sockets.Clients) {
+	if p.readiness.Starting() || !p.server.Waiting(p.sockets.Clients) {
 		return 0
 	}
-	st := p.n.server.Metrics.Stats()
+	st := p.server.Metrics.Stats()
 	return 2*(st.Accepted+st.AcceptErrors+st.AcceptPauses) + 1
 }
 
 // TestDisk implements readiness.WatchedPOP.
 func (p watchedPOP) TestDisk() {
-	path := p.n.cfg.DBPath + ".test"
+	path := p.cfg.DBPath + ".test"
 	_ = disk.WriteFile(path, []byte("\n"), 0o600) // a disk that fails does not hang
 	_ = os.Remove(path)
 }
@@ -40,12 +40,12 @@ func (watchedPOP) NotifyAlive() { notify(daemon.SdNotifyWatchdog) }
 
 // watchedLayer implements readiness.DataLayer.
 type watchedLayer struct {
-	n *Node
+	*parts
 	d *datalayer.Layer
 }
 
 func (l watchedLayer) Replaced() bool                    { return l.d.Replaced() }
-func (l watchedLayer) Replace(ctx context.Context) error { return l.n.replaceDataLayer(ctx, l.d) }
+func (l watchedLayer) Replace(ctx context.Context) error { return l.replaceDataLayer(ctx, l.d) }
 
 // Loops implements readiness.DataLayer. While another program locks the database, a loop can queue behind many
 // writes that time out one after the other. So each timeout counts as a step of all loops.

@@ -64,7 +64,7 @@ func TestLockTimeoutIsAStepOfALoopThatWaits(t *testing.T) {
 	until(t, "b has the backend", func() bool { return b.routes("web-1") })
 	defer b.db.Replication().Stall()()
 	execute(t, a, "UPDATE backends SET weight = 2")
-	apply := watchedPOP{b}.DataLayer().Loops()[1]
+	apply := watchedPOP{b.parts}.DataLayer().Loops()[1]
 	until(t, "the loop waits", func() bool { return apply.Look() > 10 })
 
 	holder, err := sql.Open(sqlite.Driver, b.db.Store().Path())

@@ -103,7 +103,7 @@ func unnamed(pattern string) string {
 
 // apiRoutes are the patterns given to Handle and HandleFunc, and those in the table of endpoints.
 func apiRoutes(t *testing.T) (routes []string) {
-	inspect(t, "../../api", func(n ast.Node) {
+	inspect(t, "../../node/internal/admin", func(n ast.Node) {
 		if name, args := calls(n); (name == "HandleFunc" || name == "Handle") && strings.Contains(args[0], " /") {
 			routes = append(routes, args[0])
 		}

@@ -86,6 +86,7 @@ func sameFileState(a, b os.FileInfo) bool {
 // watch is the state of Run between two polls. It is not safe for concurrent use.
 type watch struct {
 	r               *Resolver
+	onReload        func(Info, error)
 	lastPollState   os.FileInfo // at the last poll; nil: there was no file
 	failing         bool        // the last reload failed
 	lastReloadState os.FileInfo // the state of the file at the last reload
@@ -109,8 +110,8 @@ func (w *watch) poll() {
 	err = w.r.Reload()
 	silent := err != nil && w.failing && sameFileState(now, w.lastReloadState)
 	w.failing, w.lastReloadState = err != nil, now
-	if w.r.cfg.OnReload != nil && !silent {
-		w.r.cfg.OnReload(w.r.Info(), err)
+	if !silent {
+		w.onReload(w.r.Info(), err)
 	}
 }
 

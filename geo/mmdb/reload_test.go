@@ -21,7 +21,7 @@ func one(t testing.TB, code string) []byte {
 	return build(t, mmdbwriter.Options{DatabaseType: "Test-" + code}, networks{"200.0.0.0/8": flat(code), "1.0.0.0/8": country("AU")})
 }
 
-// news is one call of OnReload.
+// news is one call of onReload.
 type news struct {
 	info Info
 	err  error
@@ -32,14 +32,15 @@ func watched(t *testing.T, path string, poll time.Duration) (r *Resolver, since 
 	t.Helper()
 	var mu sync.Mutex
 	var all []news
-	r = resolver(t, Config{Path: path, Poll: poll, OnReload: func(info Info, err error) {
+	r = resolver(t, Config{Path: path, Poll: poll})
+	onReload := func(info Info, err error) {
 		mu.Lock()
 		defer mu.Unlock()
 		all = append(all, news{info, err})
-	}})
+	}
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
-	go func() { ended <- r.Run(ctx) }()
+	go func() { ended <- r.Run(ctx, onReload) }()
 	t.Cleanup(func() {
 		cancel()
 		if err := <-ended; err != nil {
@@ -204,10 +205,10 @@ func TestRunGap(t *testing.T) {
 
 func TestRunEmbedded(t *testing.T) {
 	testkit.InVirtualTime(t, func(t *testing.T) {
-		r := resolver(t, Config{OnReload: func(Info, error) { t.Error("news of the embedded database") }})
+		r := resolver(t, Config{})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()
-		if err := r.Run(ctx); err != nil || ctx.Err() == nil {
+		if err := r.Run(ctx, func(Info, error) { t.Error("news of the embedded database") }); err != nil || ctx.Err() == nil {
 			t.Errorf("Run = %v before its context ended (%v)", err, ctx.Err())
 		}
 	})
@@ -215,7 +216,7 @@ func TestRunEmbedded(t *testing.T) {
 
 func TestReload(t *testing.T) {
 	path := file(t, one(t, "BR"))
-	r := resolver(t, Config{Path: path, OnReload: func(Info, error) { t.Error("Reload called OnReload") }})
+	r := resolver(t, Config{Path: path})
 	write(t, path, one(t, "DE")[:100])
 	err := r.Reload()
 	if err == nil || !errors.Is(r.Err(), err) {

@@ -143,7 +143,8 @@ func judgement(m *Monitor) (text string) {
 
 // start returns a monitor whose checks run until the test ends. The test takes the place of Run.
 func (f *randomFleet) start(t *testing.T) *Monitor {
-	m := New(Config{Self: fleetSelf, DefaultCheck: fleetCheck, POPs: f, Names: f}, route.NewRouter(route.NewAffinity(0, 0)), f, f, zerolog.Nop())
+	m := New(Config{Self: fleetSelf, DefaultCheck: fleetCheck, POPs: f}, route.NewRouter(route.NewAffinity(0, 0)), f, f, zerolog.Nop())
+	m.UseNames(f, func([]string) {})
 	m.SetMembers(fleetPeers)
 	var checks sync.WaitGroup
 	checks.Go(func() { _ = m.checker.Run(t.Context()) })

@@ -114,7 +114,8 @@ func startPOPs(t *testing.T, do func(us, eu *pop, cut func())) {
 			}
 			web := mesh.Backend{ID: "us-web", Region: "us", Addr: netip.MustParseAddrPort(addrUS), Healthy: true}
 			p.router.Update(&mesh.Snapshot{Self: p.self, Backends: mesh.NewBackends(local, web)}, time.Now())
-			p.monitor = monitor.New(monitor.Config{Self: p.self, Incarnation: uint64(i + 1), DefaultCheck: mesh.DefaultCheck, Names: p}, p.router, p, p, zerolog.Nop())
+			p.monitor = monitor.New(monitor.Config{Self: p.self, Incarnation: uint64(i + 1), DefaultCheck: mesh.DefaultCheck}, p.router, p, p, zerolog.Nop())
+			p.monitor.UseNames(p, func([]string) {})
 			pops[name] = p
 			running.Go(func() { p.monitor.Run(ctx) })
 		}

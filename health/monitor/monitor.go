@@ -51,11 +51,6 @@ type Config struct {
 	Sockets      dialer.Sockets                               // may be nil
 	TryPHP       func(ctx context.Context, addr string) error // may be nil
 	POPs         poplist.Source                               // may be nil if no backend has a region as its POP
-	Names        Names                                        // may be nil if no backend has a host name
-
-	// OnDoubt is called with backends to which a connect has failed, or whose verdicts have changed. It must not
-	// block. It may be nil.
-	OnDoubt func(ids []string)
 }
 
 // EventFeed sends the health of backends to the clients that watch it.
@@ -110,12 +105,9 @@ type Monitor struct {
 
 // New returns a monitor that checks nothing until Run is called.
 func New(cfg Config, router *route.Router, overlay dialer.Overlay, feed EventFeed, log zerolog.Logger) *Monitor {
-	if cfg.OnDoubt == nil {
-		cfg.OnDoubt = func([]string) {}
-	}
 	m := &Monitor{
 		self: cfg.Self, incarnation: cfg.Incarnation, defaultCheck: cfg.DefaultCheck, router: router, feed: feed,
-		pops: cfg.POPs, names: cfg.Names, onDoubt: cfg.OnDoubt,
+		pops: cfg.POPs, onDoubt: func([]string) {},
 		wakeup: make(chan struct{}, 1), board: health.NewBoard(), own: newOwnVerdicts(), changedResults: map[string]bool{}, suspects: map[string]bool{},
 		judged: map[string]route.HealthStatus{}, movedAt: map[string]time.Time{}, lingering: map[string]time.Time{},
 	}

@@ -139,3 +139,10 @@ func (m *Monitor) IsDead(id string) bool {
 	defer m.mu.Unlock()
 	return m.downLocked(id) && !slices.ContainsFunc(apiVerdicts(m.verdictsLocked(id)), hasWrongResponse)
 }
+
+// UseNames sets the resolver of the backends' host names, which needs the monitor to choose among addresses. Call it
+// before the first snapshot, unless no backend has a name. onDoubt is called with backends to which a connect has
+// failed, or whose verdicts have changed. It must not block.
+func (m *Monitor) UseNames(names Names, onDoubt func(ids []string)) {
+	m.names, m.onDoubt = names, onDoubt
+}

@@ -151,7 +151,7 @@ func (m *Monitor) Passes(ctx context.Context, b *mesh.Backend) bool {
 }
 
 // Fall returns how many calls of Passes in a row must fail before this POP gives up the address of a backend. It
-// returns 0 if there is no reason to call it. inDoubt means that Config.OnDoubt has named the backend.
+// returns 0 if there is no reason to call it. inDoubt means that the onDoubt of UseNames has named the backend.
 func (m *Monitor) Fall(b *mesh.Backend, inDoubt bool) int {
 	m.mu.Lock()
 	defer m.mu.Unlock()

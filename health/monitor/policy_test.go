@@ -182,7 +182,8 @@ func TestPrimaryKeepsItsAddressUntilItsVerdictIsDown(t *testing.T) {
 func TestFailedConnectOfAnotherPOPIsADoubtOnlyIfItLedThroughThisOne(t *testing.T) {
 	o := &pop{self: mesh.POP{Node: "eu"}, router: route.NewRouter(route.NewAffinity(0, 0))}
 	var doubted []string
-	m := monitor.New(monitor.Config{Self: o.self, OnDoubt: func(ids []string) { doubted = append(doubted, ids...) }}, o.router, o, o, zerolog.Nop())
+	m := monitor.New(monitor.Config{Self: o.self}, o.router, o, o, zerolog.Nop())
+	m.UseNames(nil, func(ids []string) { doubted = append(doubted, ids...) })
 	o.router.Update(&mesh.Snapshot{Self: o.self, Backends: mesh.NewBackends([]mesh.Backend{{ID: "beside", At: "eu"}, {ID: "direct"}}...)}, time.Now())
 	m.MergeRemote("us", gossip.Load{Life: 1, Seq: 1, Suspects: []string{"beside", "direct"}}, time.Now())
 	if !slices.Equal(doubted, []string{"beside"}) {

@@ -2,6 +2,7 @@ package netx
 
 import (
 	"net"
+	"net/netip"
 	"strings"
 )
 
@@ -33,3 +34,16 @@ func hostOf(addr string) string {
 
 // Port returns the port of an address.
 func Port(addr string) string { return addr[strings.LastIndexByte(addr, ':')+1:] }
+
+// IsLoopback reports whether hostport, with or without a port, is localhost or a loopback address.
+func IsLoopback(hostport string) bool {
+	host := hostport
+	if h, _, err := net.SplitHostPort(hostport); err == nil {
+		host = h
+	}
+	if strings.EqualFold(host, "localhost") {
+		return true
+	}
+	ip, err := netip.ParseAddr(strings.Trim(host, "[]"))
+	return err == nil && ip.Unmap().IsLoopback()
+}

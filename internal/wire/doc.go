@@ -1,2 +1,3 @@
-// Package wire reads what a peer has sent, which may be malformed: varints, and data of an announced length.
+// Package wire has what the codecs of several packages share. It reads varints and data of an announced length, which a
+// peer has sent and which may be malformed.
 package wire

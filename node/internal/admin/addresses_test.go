@@ -81,7 +81,7 @@ func TestANewOptionNeedsForceBesideAnOlderPOP(t *testing.T) {
 	markAsNew(t, "services", "access_log")
 	p := openNamedBackend(t)
 	older := []string{"old"}
-	p.Admin = admin.New(admin.Config{Listen: func() string { return "" }, Now: p.time, Older: func() []string { return older }}, p.router, p)
+	p.Admin = admin.New(admin.Config{Now: p.time, Older: func() []string { return older }}, p.router, p)
 	for _, c := range []command{
 		setBackend("w1", "spread", true), apply("backends: {w1: {app: web, region: eu, addr: 'web.invalid:80', spread: true}}"),
 		set("web", "access_log", true), apply("services: {web: {access_log: true}}"),
@@ -108,7 +108,7 @@ func TestAChangeOfAReplicaNamesTheCommandsThatWork(t *testing.T) {
 
 func TestAForgottenRegionGetsAWarningAtOnce(t *testing.T) {
 	p, regions := openNamedBackend(t), map[string]string{"a": "eu"}
-	p.Admin = admin.New(admin.Config{Listen: func() string { return "" }, Now: p.time,
+	p.Admin = admin.New(admin.Config{Now: p.time,
 		Regions: func() map[string]string { return regions }, IsShared: func(netip.Addr) bool { return false }}, p.router, p)
 	must(t, p.run(t.Context(), backend("w2", "web")))
 	for _, c := range []struct {

@@ -1,12 +1,11 @@
-// Package admin implements the functions of the API and the command line that need only a routing database
-// and a router: backends, services, and why a client gets a backend. It works with and without a running
-// daemon.
+// Package admin carries out the operations of the API and the command line, and serves the API and its web page.
 //
-//	a := admin.New(admin.Config{App: "web", Countries: countries}, router, database)
-//	b, err := a.CreateBackend(ctx, patch)
-//	e, err := a.Explain(ctx, client, "web")
+//	a := admin.New(cfg, router, db)             // for a database file: backends, services, explain, export and apply
+//	pop := admin.NewRunning(cfg, router, parts) // for a running POP: the same, and what needs its other parts
+//	err := admin.NewServer(serverCfg, pop, log).Serve(ctx, listener)
 //
-// The methods are those of api.POP. Package node adds the functions that need a running POP.
+// Both implement api.POP. The files running*.go have the operations that combine several parts. The files server*.go
+// have HTTP: server_endpoints.go lists the routes, and a handler calls a part itself if that needs no other.
 package admin
 
 import (
@@ -30,26 +29,24 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/registry"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/warnings"
 	"github.com/edgeproxy/edgeproxy/node/internal/tables"
-	"github.com/edgeproxy/edgeproxy/proxy/retry"
+	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
-	"github.com/edgeproxy/edgeproxy/proxy/route/outlier"
 )
 
 // Config configures an Admin.
 type Config struct {
 	App       string // of the default listener; empty: all backends
 	Countries *mmdb.Resolver
-	Listen    func() string    // returns the address of the default listener, or "" if there is none
+	Listen    string           // address of the default listener, or "" if there is none
 	Now       func() time.Time // returns mesh time
 	NoMarks   bool             // changes act like SQL and write no marks, because the file may join a mesh later
 
 	// These are nil without a daemon.
 	Health      *monitor.Monitor
 	Files       *files.Servers
-	EjectionOf  func(backend string) *outlier.Ejection // returns nil unless the backend is an outlier
-	Avoided     func() []retry.Finding                 // returns the backends whose failures the option retry hides
-	Faults      func() []mesh.Fault                    // returns those of all live POPs
-	Unsynced    func() error                           // returns an error while this POP waits for the rows of the others
+	Server      *proxy.Server
+	Faults      func() []mesh.Fault // returns those of all live POPs
+	Unsynced    func() error        // returns an error while this POP waits for the rows of the others
 	HostNames   *hostnames.Resolver
 	LoopGuard   *loopguard.Guard
 	EmptyRegion func(geo.Region) bool // reports whether a region has no POP, no country and no position
@@ -58,7 +55,6 @@ type Config struct {
 	POPs        func() []string          // returns the names of the POPs of the mesh
 	Regions     func() map[string]string // returns the region of each POP
 	Reserved    func() map[string]string // returns the addresses that services cannot have, with their purpose
-	TryConnect  func(context.Context, *mesh.Backend) (rtt time.Duration, err error)
 }
 
 // Database is the routing database of a POP, which can be opened anew.
@@ -73,7 +69,7 @@ type Database interface {
 	Registry() *registry.Registry
 }
 
-// Admin implements methods of api.POP. It is safe for concurrent use.
+// Admin implements api.POP. It is safe for concurrent use.
 type Admin struct {
 	cfg    Config
 	router *route.Router
@@ -82,7 +78,7 @@ type Admin struct {
 	addingFiles *sync.Mutex // held from the choice of a port until the snapshot has it
 }
 
-// New returns an Admin of a router that has a snapshot of the database.
+// New returns the Admin of a router that has a snapshot of the database.
 func New(cfg Config, router *route.Router, db Database) Admin {
 	return Admin{cfg, router, db, new(sync.Mutex)}
 }

@@ -71,7 +71,7 @@ func (a *Admin) downRows(snap *mesh.Snapshot) map[string]*mesh.Backend {
 }
 
 func (a *Admin) listener() warnings.DefaultListener {
-	return warnings.DefaultListener{Addr: a.cfg.Listen(), App: a.cfg.App}
+	return warnings.DefaultListener{Addr: a.cfg.Listen, App: a.cfg.App}
 }
 
 // WatchUndo is WatchEffects for the rows that an undo writes. If it has not written them, the result says what it would do.

@@ -83,12 +83,12 @@ func optionValues(set api.Patch, old, next *mesh.Backend) map[string]any {
 // addFirstConnect connects once to an enabled backend with a socket or TLS, and adds the result to v.
 func (a *Admin) addFirstConnect(ctx context.Context, v *api.Backend) {
 	b, ok := mesh.SampleBackend(a.router.Snapshot(), v.ID)
-	if !ok || a.cfg.TryConnect == nil || b.Transport.IsPlainTCP() || !b.Routable() {
+	if !ok || a.cfg.Server == nil || b.Transport.IsPlainTCP() || !b.Routable() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, firstConnectTimeout)
 	defer cancel()
-	rtt, err := a.cfg.TryConnect(ctx, b)
+	rtt, err := a.cfg.Server.TryConnect(ctx, b)
 	if err == nil {
 		v.Notes = append(v.Notes, "connected to "+v.Addr+describeTrust(b.Endpoint()))
 		v.Notes = append(v.Notes, hostAdvice(a.router.Snapshot(), b)...)

@@ -74,11 +74,11 @@ func keyHasNoEffect(app string, source mesh.KeySource) error {
 
 // avoidedBackends returns by id why the option retry keeps some requests from a backend.
 func (a *Admin) avoidedBackends() map[string]string {
-	if a.cfg.Avoided == nil { // no POP runs
+	if a.cfg.Server == nil { // no POP runs
 		return nil
 	}
 	reasons := map[string]string{}
-	for _, f := range a.cfg.Avoided() {
+	for _, f := range a.cfg.Server.Retries().Findings(time.Now()) {
 		reasons[f.Backend] = f.WithoutPaths().String()
 	}
 	return reasons
@@ -148,7 +148,7 @@ func (a *Admin) exclusionReason(exclusion route.Exclusion, b *mesh.Backend, now 
 }
 
 func (a *Admin) ejectionReason(id string, now time.Time) string {
-	if e := a.cfg.EjectionOf(id); e != nil {
+	if e := a.cfg.Server.Outliers().EjectionOf(id); e != nil {
 		return fmt.Sprintf("outlier for %s: %s; it returns when it passes again", formatAge(now.Sub(e.Since)), e.Why())
 	}
 	return fmt.Sprintf("this POP failed to connect to the backend, next try in %s", formatAge(a.router.EjectedUntil(id).Sub(now)))
@@ -156,7 +156,7 @@ func (a *Admin) ejectionReason(id string, now time.Time) string {
 
 // ejectedUntil returns the earliest time at which an ejected backend gets clients again.
 func (a *Admin) ejectedUntil(id string, now time.Time) time.Time {
-	e := a.cfg.EjectionOf(id)
+	e := a.cfg.Server.Outliers().EjectionOf(id)
 	if e == nil {
 		return a.router.EjectedUntil(id)
 	}

@@ -120,7 +120,7 @@ func TestDefaultIsRefusedIfItCannotWork(t *testing.T) {
 
 func TestJoiningPOPHasNoFirstApp(t *testing.T) {
 	p := newPOP(t)
-	p.Admin = admin.New(admin.Config{Listen: func() string { return ":8080" }, Now: p.time, Unsynced: func() error { return api.ErrUnavailable }}, p.router, p)
+	p.Admin = admin.New(admin.Config{Listen: ":8080", Now: p.time, Unsynced: func() error { return api.ErrUnavailable }}, p.router, p)
 	for _, c := range []command{backend("d1", "db"), set("db", "soft_limit", 5), apply("backends: {d1: {app: db, region: eu, addr: '192.0.2.2:80'}}")} {
 		if err := p.run(t.Context(), c); !errors.Is(err, api.ErrUnavailable) || len(p.view(t).marks) > 0 {
 			t.Errorf("%s: %v, marks %v", c.name, err, p.view(t).marks)

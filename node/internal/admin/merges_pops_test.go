@@ -72,7 +72,7 @@ func (s *state) open(t *testing.T, after time.Duration) *pop {
 	_, err = p.store.Replicate(t.Context(), sqlite.Replication{Life: p.life, History: true, Now: func() int64 { return p.now },
 		Save: func(l sqlite.Life) error { p.life = l; return nil }})
 	must(t, err)
-	p.Admin = admin.New(admin.Config{Listen: func() string { return ":8080" }, Now: p.time}, p.router, p)
+	p.Admin = admin.New(admin.Config{Listen: ":8080", Now: p.time}, p.router, p)
 	p.tokens = admin.NewTokens(p.router, p.Write, p.time)
 	return p
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/status/warnings"
 )
 
-// Export implements api.MeshFile.
+// Export implements api.POP.
 func (a *Admin) Export(ctx context.Context) ([]byte, error) {
 	image, err := a.db.Store().Read(ctx)
 	if err != nil {
@@ -25,7 +25,7 @@ func (a *Admin) Export(ctx context.Context) ([]byte, error) {
 	return meshfile.Export(image)
 }
 
-// ExportShort implements api.MeshFile.
+// ExportShort implements api.POP.
 func (a *Admin) ExportShort(ctx context.Context) ([]byte, error) {
 	image, err := a.db.Store().Read(ctx)
 	if err != nil {
@@ -41,7 +41,7 @@ func (a *Admin) regions() meshfile.Regions {
 	return a.cfg.Regions()
 }
 
-// Apply implements api.MeshFile.
+// Apply implements api.POP.
 func (a *Admin) Apply(ctx context.Context, text []byte, opts api.ApplyOptions) (applied api.Applied, err error) {
 	file := meshfile.Parse(text) // outside the transaction, which blocks other writers
 	author, _ := history.AuthorOf(ctx)

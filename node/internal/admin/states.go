@@ -11,12 +11,15 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
-// StateSource implements tables.States. Admin cannot, because its methods are part of the Go API of package node.
-type StateSource struct{ Admin *Admin }
+// StateSource implements tables.States.
+type StateSource struct {
+	Router *route.Router
+	Faults func() []mesh.Fault // as in Config
+}
 
 // BackendStates returns the backends that are not up and all replicas, by ID.
 func (s StateSource) BackendStates(now time.Time) map[string]mesh.BackendState {
-	states, all := s.Admin.statesAt(now), map[string]mesh.BackendState{}
+	states, all := s.at(now), map[string]mesh.BackendState{}
 	add := func(b *mesh.Backend) {
 		if state := states.of(b); state.Name != mesh.BackendUp || b.Row != "" {
 			state.Row = b.Row
@@ -48,12 +51,14 @@ type states struct {
 	faults func() []mesh.Fault // collects them once, for the first directory; nil if no POP runs
 }
 
-func (a *Admin) statesAt(now time.Time) states {
-	s := states{router: a.router, snap: a.router.Snapshot(), now: now}
-	if a.cfg.Faults != nil {
-		s.faults = sync.OnceValue(a.cfg.Faults)
+func (a *Admin) statesAt(now time.Time) states { return StateSource{a.router, a.cfg.Faults}.at(now) }
+
+func (s StateSource) at(now time.Time) states {
+	all := states{router: s.Router, snap: s.Router.Snapshot(), now: now}
+	if s.Faults != nil {
+		all.faults = sync.OnceValue(s.Faults)
 	}
-	return s
+	return all
 }
 
 // of returns the state of a backend, for the API and for SQL.

@@ -24,7 +24,7 @@ func TestStatesForSQLEqualThoseOfAPassOverAllBackends(t *testing.T) {
 				want[b.ID] = state
 			}
 		}
-		if got := (StateSource{&a}).BackendStates(now); !maps.Equal(got, want) {
+		if got := (StateSource{Router: router}).BackendStates(now); !maps.Equal(got, want) {
 			t.Fatalf("%v, want %v", got, want)
 		}
 	}

@@ -32,7 +32,7 @@ const maxSeconds = 100 * 365 * 24 * 3600
 // for clients of the API.
 type WriteFunc func(ctx context.Context, fn func(tx *sqlite.Tx) error) error
 
-// Tokens implements api.Tokens. It is safe for concurrent use.
+// Tokens has the tokens of the mesh. It is safe for concurrent use.
 type Tokens struct {
 	router mesh.SnapshotSource
 	write  WriteFunc
@@ -44,7 +44,7 @@ func NewTokens(router mesh.SnapshotSource, write WriteFunc, now func() time.Time
 	return Tokens{router, write, now}
 }
 
-// Tokens implements api.Tokens.
+// Tokens carries out api.Client.Tokens.
 func (a *Tokens) Tokens(context.Context) ([]api.Token, error) {
 	var all []api.Token
 	for _, t := range a.router.Snapshot().Tokens {
@@ -58,7 +58,7 @@ func viewToken(t mesh.Token) api.Token {
 	return api.Token{Name: t.Name, Role: t.Role, App: t.App, Created: t.Created.UTC(), Revoked: t.Revoked.UTC(), Until: t.Until.UTC()}
 }
 
-// AddToken implements api.Tokens. The name of a token that was revoked or has ended can be used again.
+// AddToken stores a token with the hash of its secret. The name of a token that was revoked or has ended can be used again.
 func (a *Tokens) AddToken(ctx context.Context, t api.Token, hash string) error {
 	switch {
 	case t.App != "" && t.Role != api.RoleAgent && t.Role != api.RolePurge:
@@ -99,7 +99,7 @@ func (a *Tokens) AddToken(ctx context.Context, t api.Token, hash string) error {
 	})
 }
 
-// RevokeToken implements api.Tokens. The row stays, so that the API can tell a client that its token was revoked.
+// RevokeToken carries out api.Client.RevokeToken. The row stays, so that the API can tell a client that its token was revoked.
 func (a *Tokens) RevokeToken(ctx context.Context, name string) error {
 	return a.write(ctx, func(tx *sqlite.Tx) error {
 		exists, _, err := readUnrevoked(tx, name)
@@ -128,7 +128,7 @@ func readUnrevoked(tx *sqlite.Tx, name string) (exists bool, until int64, err er
 	return revoked == nil || revoked == until, until, err
 }
 
-// FindToken implements api.Tokens.
+// FindToken returns the token with this hash, if it is valid. It does not block.
 func (a *Tokens) FindToken(hash string) (api.Token, bool) {
 	all := a.router.Snapshot().Tokens
 	i := slices.IndexFunc(all, func(t mesh.Token) bool { return t.Hash == hash && a.invalidReason(t) == "" })

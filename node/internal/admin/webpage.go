@@ -18,8 +18,8 @@ var webPageFiles embed.FS
 // text.
 const webPagePolicy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 
-// WebPage returns the files: index.html at /, and the others below /page/.
-func WebPage() http.Handler {
+// webPage returns the files: index.html at /, and the others below /page/.
+func webPage() http.Handler {
 	files, err := fs.Sub(webPageFiles, "webpage")
 	if err != nil {
 		panic(err) // the directory is part of the program

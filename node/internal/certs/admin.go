@@ -68,7 +68,7 @@ func Warnings(list []api.Certificate, now time.Time) (all []api.Warning) {
 	return all
 }
 
-// Certificates implements api.Certificates.
+// Certificates carries out api.Client.Certificates.
 func (c *Certificates) Certificates(context.Context) ([]api.CertificateState, error) {
 	all := orderStates(c.manager.List(""))
 	for _, x := range c.Info() {
@@ -103,7 +103,7 @@ func leafState(leaf *x509.Certificate) api.CertificateState {
 	return api.CertificateState{Names: leaf.DNSNames, Issuer: certstore.IssuerName(leaf), Serial: leaf.SerialNumber.Text(16), NotAfter: leaf.NotAfter}
 }
 
-// RenewCertificates implements api.Certificates.
+// RenewCertificates carries out api.Client.RenewCertificates.
 func (c *Certificates) RenewCertificates(ctx context.Context, r api.Renewal) ([]api.CertificateState, error) {
 	err := c.manager.Renew(ctx, r.Name)
 	switch {
@@ -118,7 +118,7 @@ func (c *Certificates) RenewCertificates(ctx context.Context, r api.Renewal) ([]
 // maxName is the length of the longest host name.
 const maxName = 253
 
-// RevokeCertificates implements api.Certificates.
+// RevokeCertificates carries out api.Client.RevokeCertificates.
 func (c *Certificates) RevokeCertificates(ctx context.Context, r api.Revocation) (all []api.CertificateState, err error) {
 	if r.Name == "" {
 		return nil, &mesh.FieldError{Field: "name", Message: "is empty: give a host name or an app"}

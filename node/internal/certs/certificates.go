@@ -26,7 +26,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// Certificates has the certificates of a POP. It implements proxy.Certificates and api.Certificates.
+// Certificates has the certificates of a POP. It implements proxy.Certificates.
 type Certificates struct {
 	*certstore.Store
 	DNS *dnsprovider.Provider // set it before LoadOrdered

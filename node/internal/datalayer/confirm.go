@@ -43,7 +43,7 @@ var (
 	notStored = verdict{Reason: "it has not stored the change yet"}
 )
 
-// Confirmer implements api.Confirmer. It is safe for concurrent use.
+// Confirmer asks the other POPs whether they serve by all changes that this POP has. It is safe for concurrent use.
 type Confirmer struct {
 	db      *Database
 	catchUp func(context.Context) error
@@ -57,7 +57,7 @@ func NewConfirmer(db *Database, x *questions.Exchange, catchUp func(context.Cont
 	return c
 }
 
-// Confirm implements api.Confirmer.
+// Confirm carries out api.Client.Confirm.
 func (c *Confirmer) Confirm(ctx context.Context, request api.Confirm) (api.Confirmed, error) {
 	ctx, cancel := context.WithTimeout(ctx, cmp.Or(time.Duration(request.Wait)*time.Millisecond, defaultWait))
 	defer cancel()

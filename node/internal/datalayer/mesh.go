@@ -6,6 +6,7 @@ import (
 	"net"
 
 	"github.com/edgeproxy/edgeproxy/gossip/poplist"
+	"github.com/edgeproxy/edgeproxy/node/internal/replication"
 	"github.com/edgeproxy/edgeproxy/proxy/route/escrow"
 )
 
@@ -54,4 +55,20 @@ func (d *Database) SetAnycastTag(tag string) {
 	if r := d.Replication(); r != nil {
 		r.Membership.SetAnycast(tag)
 	}
+}
+
+// RequireReplication returns the current replication, or replication.ErrNoMesh.
+func (d *Database) RequireReplication() (*replication.Replication, error) {
+	if r := d.Replication(); r != nil {
+		return r, nil
+	}
+	return nil, replication.ErrNoMesh
+}
+
+// Paths returns the path to each connected POP, or nil without a mesh.
+func (d *Database) Paths() map[string]poplist.Path {
+	if r := d.Replication(); r != nil {
+		return r.Paths()
+	}
+	return nil
 }

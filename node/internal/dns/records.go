@@ -16,7 +16,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
-// Records implements api.DNSRecords, also on a POP without a DNS server.
+// Records lists and changes the records of the public zones, also on a POP without a DNS server.
 type Records struct {
 	Zones  []string // the public zones of this POP
 	Router *route.Router
@@ -30,7 +30,7 @@ func (s Records) rows() []mesh.DNSRecord {
 	})
 }
 
-// DNSRecords implements api.DNSRecords.
+// DNSRecords carries out api.Client.DNSRecords.
 func (s Records) DNSRecords(context.Context) (all []api.DNSRecord, _ error) {
 	for _, r := range s.rows() {
 		all = append(all, api.DNSRecord{Name: r.Name, Type: r.Type, Value: r.Value})
@@ -60,7 +60,7 @@ func RecordID(r mesh.DNSRecord) string {
 	return fmt.Sprintf("%s %s %.4x", r.Type, r.Name, sha256.Sum256([]byte(r.Value)))
 }
 
-// AddDNSRecord implements api.DNSRecords. Adding a record again changes nothing.
+// AddDNSRecord carries out api.Client.AddDNSRecord. Adding a record again changes nothing.
 func (s Records) AddDNSRecord(ctx context.Context, given api.DNSRecord) (api.DNSRecord, error) {
 	r, err := s.parse(given)
 	if err != nil {
@@ -100,7 +100,7 @@ func (s Records) advice(r mesh.DNSRecord) (all []string) {
 	return all
 }
 
-// RemoveDNSRecords implements api.DNSRecords.
+// RemoveDNSRecords carries out api.Client.RemoveDNSRecords.
 func (s Records) RemoveDNSRecords(ctx context.Context, given api.DNSRecord) (removed []api.DNSRecord, err error) {
 	want, _ := s.parse(given) // an invalid name or value matches no record
 	rows := slices.DeleteFunc(s.rows(), func(r mesh.DNSRecord) bool {

@@ -1,7 +1,7 @@
 // Package files serves the directories of the backends that have the option files, each at its loopback address.
 //
-//	s := files.New(cfg, router, gates, checkDescriptors, log)
-//	s.Start(inherited) // returns when the ports are open
+//	s := files.New(cfg, router, gates, log)
+//	s.Start(inherited, checkDescriptors) // returns when the ports are open
 //	go s.Run(ctx)      // follows the rows after each Signal, and the directories each second
 //	s.Close()          // then Wait, for the answers that have begun
 //
@@ -78,9 +78,9 @@ type portKey struct {
 	addr netip.AddrPort
 }
 
-// New returns servers without open ports. They open no file while checkDescriptors returns an error.
-func New(cfg *config.Config, router mesh.SnapshotSource, gates *backlog.Gates, checkDescriptors func() error, log zerolog.Logger) *Servers {
-	s := &Servers{started: cfg, router: router, gates: gates, checkDescriptors: checkDescriptors, log: log.With().Str("component", "files").Logger(),
+// New returns servers without open ports.
+func New(cfg *config.Config, router mesh.SnapshotSource, gates *backlog.Gates, log zerolog.Logger) *Servers {
+	s := &Servers{started: cfg, router: router, gates: gates, log: log.With().Str("component", "files").Logger(),
 		wakeup: make(chan struct{}, 1), open: map[portKey]*port{}, checks: map[string]chan error{}}
 	s.memory, s.sampledLog = fileserver.NewMemory(), s.log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second})
 	s.phpLog = s.log.Sample(&zerolog.BurstSampler{Burst: 10, Period: time.Second})
@@ -115,10 +115,11 @@ func privatePaths(cfg *config.Config) []string {
 }
 
 // Start opens the ports. It takes those that the process before this one has passed on out of inherited.
-func (s *Servers) Start(inherited map[string][]*net.TCPListener) {
+// The servers open no file while checkDescriptors returns an error.
+func (s *Servers) Start(inherited map[string][]*net.TCPListener, checkDescriptors func() error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.running = true
+	s.running, s.checkDescriptors = true, checkDescriptors
 	s.reconcileLocked(inherited)
 }
 
@@ -279,7 +280,7 @@ func (s *Servers) Freeze() (map[string]*os.File, error) {
 }
 
 // Unfreeze makes the ports follow the rows again.
-func (s *Servers) Unfreeze() { s.Start(nil) }
+func (s *Servers) Unfreeze() { s.Start(nil, s.checkDescriptors) }
 
 // Close closes the ports. The answers that have begun go on. It is safe to call twice.
 func (s *Servers) Close() {

@@ -13,8 +13,9 @@ func TestCheckReachesItsBackendWithoutAGate(t *testing.T) {
 	snap, router := tunnelSnapshot(), route.NewRouter(route.NewAffinity(0, 1))
 	snap.Services[0].HTTP = "1.1"
 	router.Update(snap, time.Now())
-	cfg := Config{Gates: new(backlog.Gates), ConnectTimeout: func() time.Duration { return time.Second }, CheckDescriptors: func() error { return nil }}
+	cfg := Config{Gates: new(backlog.Gates), ConnectTimeout: func() time.Duration { return time.Second }}
 	links := New(cfg, nil, router, nil, zerolog.Nop())
+	links.UseProxy(roomyProxy{})
 	defer links.Close()
 	for id, wantGate := range map[string]bool{"ours": true, checkPrefix + "ours": false} {
 		_, _, err := links.awaitBackend(id)
@@ -23,3 +24,8 @@ func TestCheckReachesItsBackendWithoutAGate(t *testing.T) {
 		}
 	}
 }
+
+// roomyProxy has enough descriptors, and serves no guests.
+type roomyProxy struct{ Proxy }
+
+func (roomyProxy) CheckDescriptors() error { return nil }

@@ -29,8 +29,9 @@ func TestLinkHoldsNoSnapshot(t *testing.T) {
 			return weak.Make(snap)
 		}
 		old := publish()
-		cfg := Config{Gates: new(backlog.Gates), ConnectTimeout: func() time.Duration { return time.Minute }, CheckDescriptors: func() error { return nil }}
+		cfg := Config{Gates: new(backlog.Gates), ConnectTimeout: func() time.Duration { return time.Minute }}
 		far := New(cfg, nil, router, nil, zerolog.Nop())
+		far.UseProxy(roomyProxy{})
 		defer far.Close()
 		near := New(cfg, &silentFirst{listedPOPs{list: *listOf("eu2")}, far.Tunnels}, router, nil, zerolog.Nop())
 		defer near.Close()

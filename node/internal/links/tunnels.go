@@ -50,14 +50,10 @@ const (
 type Config struct {
 	// ConnectTimeout returns the timeout of a connect to a backend whose service sets none.
 	ConnectTimeout func() time.Duration
-	// CheckDescriptors returns an error if clients have taken the file descriptors that the POP has for them.
-	CheckDescriptors func() error
 	// Sockets decides which Unix sockets may be backends.
 	Sockets dialer.Sockets
 	// Gates hold the requests for overloaded apps. The field may be nil.
 	Gates *backlog.Gates
-	// Host is mux.Config.Host.
-	Host func(ctx context.Context, stream dialer.GuestStream) error
 	// StrictLimits is the setting strict_limits.
 	StrictLimits bool
 }
@@ -67,6 +63,14 @@ type Mesh interface {
 	poplist.Source
 	// OpenTunnel opens a connection to another POP for clients of this one.
 	OpenTunnel(ctx context.Context, pop string) (net.Conn, error)
+}
+
+// Proxy is the proxy of this POP.
+type Proxy interface {
+	// CheckDescriptors returns an error if clients have taken the file descriptors that the POP has for them.
+	CheckDescriptors() error
+	// ServeGuest is mux.Config.Host.
+	ServeGuest(ctx context.Context, stream dialer.GuestStream) error
 }
 
 // LoopGuard knows which addresses an operator has allowed for backends.
@@ -82,6 +86,7 @@ type Tunnels struct {
 	mesh      Mesh
 	router    *route.Router
 	loopGuard LoopGuard
+	proxy     Proxy
 	log       zerolog.Logger
 
 	answersDue time.Time // poplist.AnswerTime after New
@@ -94,9 +99,16 @@ type Tunnels struct {
 func New(cfg Config, m Mesh, router *route.Router, guard LoopGuard, log zerolog.Logger) *Tunnels {
 	t := &Tunnels{cfg: cfg, mesh: m, router: router, loopGuard: guard, log: log, answersDue: time.Now().Add(poplist.AnswerTime)}
 	t.Tunnels = mux.New(mux.Config{
-		Open: t.open, Endpoint: t.awaitBackend, Gate: t.gateOf, Admit: t.admit, Host: cfg.Host, Dialer: &dialer.Dialer{Sockets: cfg.Sockets},
+		Open: t.open, Endpoint: t.awaitBackend, Gate: t.gateOf, Admit: t.admit, Host: t.serveGuest, Dialer: &dialer.Dialer{Sockets: cfg.Sockets},
 	}, log)
 	return t
+}
+
+// UseProxy sets the proxy, which needs the links to be built. Call it before Serve or Run.
+func (t *Tunnels) UseProxy(p Proxy) { t.proxy = p }
+
+func (t *Tunnels) serveGuest(ctx context.Context, stream dialer.GuestStream) error {
+	return t.proxy.ServeGuest(ctx, stream)
 }
 
 func (t *Tunnels) open(ctx context.Context, pop string) (net.Conn, error) {
@@ -111,7 +123,7 @@ func (t *Tunnels) Serve(pop string, conn net.Conn) {
 
 // awaitBackend is ownBackend for a row that this POP may not have read yet.
 func (t *Tunnels) awaitBackend(request string) (e mesh.Endpoint, timeout time.Duration, err error) {
-	if err := t.cfg.CheckDescriptors(); err != nil {
+	if err := t.proxy.CheckDescriptors(); err != nil {
 		return e, 0, err
 	}
 	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) {

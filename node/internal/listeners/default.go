@@ -20,9 +20,9 @@ func defaultPort(app string) *proxy.Port {
 }
 
 // GuardDefault stops the default listener from relaying bytes to an app that gets routes with the next snapshot.
-// Call it before the router has that snapshot. It does nothing if l is nil.
+// Call it before the router has that snapshot.
 func (l *Listeners) GuardDefault(next *mesh.Snapshot) {
-	if l != nil && next.Sites[l.cfg.App] != nil && l.router.Snapshot().Sites[l.cfg.App] == nil {
+	if next.Sites[l.cfg.App] != nil && l.router.Snapshot().Sites[l.cfg.App] == nil {
 		l.configureDefault(next)
 	}
 }

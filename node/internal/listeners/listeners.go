@@ -126,11 +126,8 @@ func (l *Listeners) Start(serveCtx context.Context, reserved map[string]string) 
 	l.reconcile()
 }
 
-// Signal makes Run read the rows again soon. It does nothing if l is nil, as during the start.
+// Signal makes Run read the rows again soon.
 func (l *Listeners) Signal() {
-	if l == nil {
-		return
-	}
 	loops.Wake(l.wakeup)
 }
 
@@ -170,11 +167,8 @@ func (l *Listeners) CatchUp(ctx context.Context) {
 }
 
 // Follow is CatchUp with a time limit of its own. It returns false if the listeners are frozen, and the services may
-// have changed since: call it again after Unfreeze. It returns true if l is nil, as during the start.
+// have changed since: call it again after Unfreeze.
 func (l *Listeners) Follow() bool {
-	if l == nil {
-		return true
-	}
 	ctx, cancel := context.WithTimeout(context.Background(), followTimeout)
 	defer cancel()
 	l.CatchUp(ctx)

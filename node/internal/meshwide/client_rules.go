@@ -69,16 +69,13 @@ func NewClientRules(cfg ClientRulesConfig, router mesh.SnapshotSource, server *p
 }
 
 // Tighten takes the rules of a new snapshot, but keeps refusing the clients that were refused before: the guard that
-// replaces a rule may come with the same snapshot. It reports whether Loosen has something to do. It does nothing if
-// r is nil, as during the start.
+// replaces a rule may come with the same snapshot. It reports whether Loosen has something to do.
 func (r *ClientRules) Tighten(rules []mesh.ClientRule) (holdsBack bool) {
-	if r == nil {
-		return false
-	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	changed := !mesh.SameSlice(rules, r.known) && !slices.Equal(rules, r.known)
-	if r.known = rules; changed {
+	r.known = rules
+	if changed {
 		r.previous = cmp.Or(r.previous, r.current)
 		r.applyLocked()
 	}
@@ -141,11 +138,8 @@ func inForce(rules []mesh.ClientRule, now time.Time) []mesh.ClientRule {
 	return slices.DeleteFunc(slices.Clone(rules), func(rule mesh.ClientRule) bool { return overridden[rule.ID] })
 }
 
-// Stop ends the timer. It does nothing if r is nil.
+// Stop ends the timer.
 func (r *ClientRules) Stop() {
-	if r == nil {
-		return
-	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.stopped = true

@@ -64,7 +64,7 @@ func (r row) isWholeApp() bool { return strings.TrimSpace(r.prefixes+r.tags) == 
 
 func (r row) covers(other row) bool { return r == other || r == row{app: other.app} }
 
-// Purges implements api.Cache. It is safe for concurrent use.
+// Purges has the purges that a POP has applied. It is safe for concurrent use.
 type Purges struct {
 	cfg PurgesConfig
 	ask questions.Ask[[]string, bool]
@@ -134,7 +134,7 @@ func (p *Purges) dropApp(app string, rows []row) {
 	p.log.Debug().Str("app", app).Strs("prefixes", prefixes).Strs("tags", tags).Msg("cache purged")
 }
 
-// Purge implements api.Cache.
+// Purge carries out api.Client.Purge.
 func (p *Purges) Purge(ctx context.Context, q api.Purge) (result api.Purged, err error) {
 	r, snap := row{q.App, strings.Join(q.Prefixes, " "), strings.Join(q.Tags, " ")}, p.cfg.Snapshot()
 	if err := check(q, r); err != nil {

@@ -15,7 +15,7 @@ import (
 
 const defaultListed = 1000
 
-// Limited implements api.Limits. The banned clients come first, and then those with the longest wait.
+// Limited carries out api.Client.LimitedClients. The banned clients come first, and then those with the longest wait.
 func (l *RateLimits) Limited(q api.ConnectionQuery) (list api.LimitedClients, err error) {
 	var network netip.Prefix
 	if q.Client != "" {
@@ -53,7 +53,7 @@ func clientText(client netip.Prefix) string {
 	return client.String()
 }
 
-// Unban implements api.Limits.
+// Unban carries out api.Client.Unban.
 func (l *RateLimits) Unban(client string) (api.Unbanned, error) {
 	network, err := parseNetwork(client)
 	if err != nil {

@@ -16,7 +16,7 @@ type Source interface {
 	Replication() *Replication
 }
 
-// Admin implements the methods of api.Mesh for members, cluster keys and the quarantine. It always asks the
+// Admin carries out the operations of the API on members, cluster keys and the quarantine. It always asks the
 // current Replication.
 type Admin struct{ source Source }
 
@@ -30,7 +30,7 @@ func (a *Admin) current() (*Replication, error) {
 	return nil, ErrNoMesh
 }
 
-// Members implements api.Mesh.
+// Members carries out api.Client.Members.
 func (a *Admin) Members(context.Context) ([]api.Member, error) {
 	r, err := a.current()
 	if err != nil {
@@ -39,12 +39,12 @@ func (a *Admin) Members(context.Context) ([]api.Member, error) {
 	return r.Members(), nil
 }
 
-// Forget implements api.Mesh.
+// Forget carries out api.Client.Forget.
 func (a *Admin) Forget(ctx context.Context, name string) error {
 	return a.ForgetAll(ctx, []string{name})
 }
 
-// ForgetAll implements api.Removals.
+// ForgetAll carries out api.Client.ForgetAll.
 func (a *Admin) ForgetAll(ctx context.Context, names []string) error {
 	r, err := a.current()
 	if err != nil {
@@ -58,7 +58,7 @@ func (a *Admin) ForgetAll(ctx context.Context, names []string) error {
 	return nil
 }
 
-// CutOff implements api.Removals.
+// CutOff carries out api.Client.CutOff.
 func (a *Admin) CutOff(ctx context.Context, names []string) (api.Expulsion, error) {
 	r, err := a.current()
 	if err != nil {
@@ -67,7 +67,7 @@ func (a *Admin) CutOff(ctx context.Context, names []string) (api.Expulsion, erro
 	return r.expulsion.CutOff(ctx, names)
 }
 
-// CancelCutOff implements api.Removals.
+// CancelCutOff carries out api.Client.CancelCutOff.
 func (a *Admin) CancelCutOff(ctx context.Context, names []string) error {
 	r, err := a.current()
 	if err != nil {
@@ -76,7 +76,7 @@ func (a *Admin) CancelCutOff(ctx context.Context, names []string) error {
 	return r.expulsion.CancelCutOff(ctx, names)
 }
 
-// Expel implements api.Removals.
+// Expel carries out api.Client.Expel.
 func (a *Admin) Expel(ctx context.Context, plan api.Expulsion) (api.Expulsion, error) {
 	r, err := a.current()
 	if err != nil {
@@ -85,7 +85,7 @@ func (a *Admin) Expel(ctx context.Context, plan api.Expulsion) (api.Expulsion, e
 	return r.expulsion.Expel(ctx, plan)
 }
 
-// Keys implements api.Mesh.
+// Keys carries out api.Client.Keys.
 func (a *Admin) Keys(context.Context) ([]api.ClusterKey, error) {
 	r, err := a.current()
 	if err != nil {
@@ -94,7 +94,7 @@ func (a *Admin) Keys(context.Context) ([]api.ClusterKey, error) {
 	return r.clusterKeys.List(), nil
 }
 
-// AddKey implements api.Mesh.
+// AddKey carries out api.Client.AddKey.
 func (a *Admin) AddKey(_ context.Context, text string) (api.ClusterKey, error) {
 	r, err := a.current()
 	if err != nil {
@@ -103,7 +103,7 @@ func (a *Admin) AddKey(_ context.Context, text string) (api.ClusterKey, error) {
 	return r.clusterKeys.Add(text, r.now())
 }
 
-// UseKey implements api.Mesh.
+// UseKey carries out api.Client.UseKey.
 func (a *Admin) UseKey(_ context.Context, id string, force bool) error {
 	r, err := a.current()
 	if err != nil {
@@ -112,7 +112,7 @@ func (a *Admin) UseKey(_ context.Context, id string, force bool) error {
 	return r.clusterKeys.Use(id, force, r.now())
 }
 
-// RemoveKey implements api.Mesh.
+// RemoveKey carries out api.Client.RemoveKey.
 func (a *Admin) RemoveKey(_ context.Context, id string, force bool) error {
 	r, err := a.current()
 	if err != nil {
@@ -121,7 +121,7 @@ func (a *Admin) RemoveKey(_ context.Context, id string, force bool) error {
 	return r.clusterKeys.Remove(id, force, r.now())
 }
 
-// Quarantine implements api.Mesh.
+// Quarantine carries out api.Client.Quarantine.
 func (a *Admin) Quarantine(ctx context.Context) ([]api.Quarantined, error) {
 	r, err := a.current()
 	if err != nil {
@@ -130,7 +130,7 @@ func (a *Admin) Quarantine(ctx context.Context) ([]api.Quarantined, error) {
 	return r.records.Quarantine(ctx)
 }
 
-// Release implements api.Mesh.
+// Release carries out api.Client.Release.
 func (a *Admin) Release(ctx context.Context, row string) error {
 	r, err := a.current()
 	if err != nil {
@@ -141,7 +141,7 @@ func (a *Admin) Release(ctx context.Context, row string) error {
 	return err
 }
 
-// Drop implements api.Mesh.
+// Drop carries out api.Client.Drop.
 func (a *Admin) Drop(ctx context.Context, row string) error {
 	r, err := a.current()
 	if err != nil {

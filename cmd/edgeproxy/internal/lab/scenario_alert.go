@@ -61,14 +61,14 @@ func (s *scenario) openChat(ctx context.Context, at *pop) (_ *chat, end func(), 
 	}
 	c, url := &chat{scenario: s}, "http://"+ln.Addr().String()
 	s.say("%s$ edgeproxy alert add %s %s --app %s --after %ds", at.name, alertName, url, app, alertAfter)
-	if _, err := at.node.Alerts().AddAlert(ctx, api.Alert{Name: alertName, URL: url, Apps: []string{app}, After: alertAfter}); err != nil {
+	if _, err := at.node.Parts.Alerts.AddAlert(ctx, api.Alert{Name: alertName, URL: url, Apps: []string{app}, After: alertAfter}); err != nil {
 		return nil, nil, errors.Join(err, ln.Close())
 	}
 	var serving sync.WaitGroup
 	server := &http.Server{Handler: c, ReadTimeout: maxWait}
 	serving.Go(func() { _ = server.Serve(ln) }) // returns at Close
 	return c, func() {
-		_ = at.node.Alerts().RemoveAlert(ctx, alertName) // it fails only while the lab ends
+		_ = at.node.Parts.Alerts.RemoveAlert(ctx, alertName) // it fails only while the lab ends
 		server.Close()
 		serving.Wait()
 	}, nil

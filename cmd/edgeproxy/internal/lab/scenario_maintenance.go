@@ -26,7 +26,7 @@ func (s *scenario) maintain(ctx context.Context, name string) (string, error) {
 		return "", err
 	}
 	s.say("%s> edgeproxy pop drain %s", writer.name, p.name)
-	if err := writer.node.DrainPOP(ctx, p.name, api.Drain{}); err != nil {
+	if err := writer.node.Parts.POPs.Drain(ctx, p.name, api.Drain{}); err != nil {
 		return "", err
 	}
 	readyErr := p.waitReadiness(ctx, false)
@@ -66,7 +66,7 @@ func (s *scenario) enable(ctx context.Context, name string) (string, error) {
 		return "", err
 	}
 	s.say("%s> edgeproxy pop enable %s", writer.name, p.name)
-	if err := writer.node.EnablePOP(ctx, p.name); err != nil {
+	if err := writer.node.Parts.POPs.Enable(ctx, p.name); err != nil {
 		return "", err
 	}
 	readyErr := p.waitReadiness(ctx, true)

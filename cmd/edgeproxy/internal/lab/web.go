@@ -185,7 +185,7 @@ func (s *scenario) checkCache(ctx context.Context, clients []client) {
 	s.record("the second visitor of a public page gets it from the cache", err == nil && second == first, "Cache-Status: %s%s", status, errorSuffix(err))
 
 	began, purger := time.Now(), pops[len(pops)-1]
-	purged, purgeErr := purger.node.Purge(ctx, api.Purge{App: webApp, Prefixes: []string{cachedPath}, Wait: maxWait.Milliseconds()})
+	purged, purgeErr := purger.node.Parts.Purges.Purge(ctx, api.Purge{App: webApp, Prefixes: []string{cachedPath}, Wait: maxWait.Milliseconds()})
 	took := time.Since(began).Round(time.Millisecond)
 	third, _, err := w.get(ctx, clients[0], cachedPath)
 	if err = cmp.Or(purgeErr, err); ctx.Err() == nil {

@@ -84,7 +84,7 @@ func (e *Expulsion) newExpeller(names []string) *expeller {
 	return &expeller{local: e, mesh: e.mesh, self: e.keys.node, names: names, addrs: addrs, alive: alive}
 }
 
-// CutOff is api.Removals.CutOff.
+// CutOff carries out api.Client.CutOff.
 func (e *Expulsion) CutOff(ctx context.Context, names []string) (plan api.Expulsion, err error) {
 	err = e.withExpeller(names, func(x *expeller) error {
 		plan, err = x.cutOff(ctx)
@@ -93,7 +93,7 @@ func (e *Expulsion) CutOff(ctx context.Context, names []string) (plan api.Expuls
 	return plan, err
 }
 
-// CancelCutOff is api.Removals.CancelCutOff.
+// CancelCutOff carries out api.Client.CancelCutOff.
 func (e *Expulsion) CancelCutOff(ctx context.Context, names []string) error {
 	return e.withExpeller(names, func(x *expeller) error {
 		x.cancel(ctx)
@@ -101,7 +101,7 @@ func (e *Expulsion) CancelCutOff(ctx context.Context, names []string) error {
 	})
 }
 
-// Expel is api.Removals.Expel.
+// Expel carries out api.Client.Expel.
 func (e *Expulsion) Expel(ctx context.Context, plan api.Expulsion) (done api.Expulsion, err error) {
 	err = e.withExpeller(plan.Nodes, func(x *expeller) error {
 		done, err = x.expel(context.WithoutCancel(ctx), plan.Staying) // each call has a time limit

@@ -48,10 +48,7 @@ func (p *POPs) Drain(ctx context.Context, name string, d api.Drain) error {
 	if d.Seconds < 0 || d.Seconds > maxDrain {
 		return &mesh.FieldError{Field: "for_secs", Message: fmt.Sprintf("%d is not between 0 and %d seconds (one year)", d.Seconds, int64(maxDrain))}
 	}
-	all, err := p.List(ctx)
-	if err != nil {
-		return err
-	}
+	all := p.List()
 	if !contains(all, name) {
 		return notFoundError(name, all)
 	}
@@ -69,10 +66,7 @@ func (p *POPs) Drain(ctx context.Context, name string, d api.Drain) error {
 
 // Enable puts a POP back into service. It also deletes the row of a POP that does not exist any more.
 func (p *POPs) Enable(ctx context.Context, name string) error {
-	all, err := p.List(ctx)
-	if err != nil {
-		return err
-	}
+	all := p.List()
 	return p.cfg.Write(ctx, func(tx *sqlite.Tx) error {
 		found, err := tx.Delete(sqlite.PopMaintenance, name)
 		if err == nil && !found && !contains(all, name) {

@@ -29,13 +29,13 @@ const SilentAfter = 10 * time.Second
 
 // Config configures POPs.
 type Config struct {
-	Self    string                                      // name of this POP
-	Version string                                      // of this program
-	Listen  func() string                               // returns the address of its default listener
-	Now     func() time.Time                            // returns mesh time
-	State   func() steering.State                       // returns the state of this POP
-	Load    func(ctx context.Context) (api.Load, error) // returns the connections of each POP
-	Paths   func() map[string]poplist.Path              // returns the paths to the connected POPs
+	Self    string                         // name of this POP
+	Version string                         // of this program
+	Listen  string                         // address of its default listener
+	Now     func() time.Time               // returns mesh time
+	State   func() steering.State          // returns the state of this POP
+	Load    func() []api.POPLoad           // returns the connections of each POP
+	Paths   func() map[string]poplist.Path // returns the paths to the connected POPs
 
 	// Write runs fn in a transaction, and returns when the change is in the routing snapshot. Its
 	// errors are for clients of the API.
@@ -56,17 +56,13 @@ func New(cfg Config, m poplist.Source, router mesh.SnapshotSource, log zerolog.L
 }
 
 // List returns all POPs with their states.
-func (p *POPs) List(ctx context.Context) ([]api.POPInfo, error) {
-	l, err := p.cfg.Load(ctx)
-	if err != nil {
-		return nil, err
-	}
+func (p *POPs) List() []api.POPInfo {
 	list, paths := p.mesh.POPs(), p.cfg.Paths()
 	var all []api.POPInfo
-	for _, load := range l.POPs {
+	for _, load := range p.cfg.Load() {
 		m, _ := list.Get(load.Node)
 		if load.Node == p.cfg.Self {
-			m.Version, m.State, m.ClientAddr = p.cfg.Version, p.cfg.State(), p.cfg.Listen()
+			m.Version, m.State, m.ClientAddr = p.cfg.Version, p.cfg.State(), p.cfg.Listen
 		}
 		info := api.POPInfo{POPLoad: load, Version: m.Version, Listen: m.ClientAddr, Addrs: m.PublicAddrs, BehindNAT: m.BehindNAT && len(m.PublicAddrs) == 0}
 		if len(info.Addrs) == 0 && m.Addr.IsValid() {
@@ -88,17 +84,11 @@ func (p *POPs) List(ctx context.Context) ([]api.POPInfo, error) {
 		info.State = string(steering.Of(states...))
 		all = append(all, info)
 	}
-	return all, nil
+	return all
 }
 
 // NotFound returns the error for a name that no POP has. It lists the names that there are.
-func (p *POPs) NotFound(ctx context.Context, name string) error {
-	all, err := p.List(ctx)
-	if err != nil {
-		return err
-	}
-	return notFoundError(name, all)
-}
+func (p *POPs) NotFound(name string) error { return notFoundError(name, p.List()) }
 
 func notFoundError(name string, all []api.POPInfo) error {
 	names := make([]string, len(all))

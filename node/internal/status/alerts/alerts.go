@@ -56,7 +56,7 @@ type Warnings interface {
 	List() (list, adviceOnly []api.Warning)
 }
 
-// Alerts implements api.Alerts. It is safe for concurrent use.
+// Alerts manages the receivers, and sends them their messages. It is safe for concurrent use.
 type Alerts struct {
 	cfg         Config
 	log         zerolog.Logger

@@ -98,7 +98,7 @@ func (a *Alerts) currentRows() rows {
 	return a.rows
 }
 
-// Alerts implements api.Alerts.
+// Alerts carries out api.Client.Alerts.
 func (a *Alerts) Alerts(context.Context) (all []api.Alert, _ error) {
 	ledger := a.ledger()
 	for id, r := range a.currentRows().receivers {
@@ -109,7 +109,7 @@ func (a *Alerts) Alerts(context.Context) (all []api.Alert, _ error) {
 	return all, nil
 }
 
-// AddAlert implements api.Alerts.
+// AddAlert carries out api.Client.AddAlert.
 func (a *Alerts) AddAlert(ctx context.Context, alert api.Alert) (api.Alert, error) {
 	to, err := parseURL(alert.URL, a.cfg.Guard)
 	if err != nil {
@@ -213,7 +213,7 @@ func (a *Alerts) find(name string) (receiver, error) {
 	return receiver{}, api.NotFound("alert", name)
 }
 
-// RemoveAlert implements api.Alerts.
+// RemoveAlert carries out api.Client.RemoveAlert.
 func (a *Alerts) RemoveAlert(ctx context.Context, name string) error {
 	r, err := a.find(name)
 	if err != nil {
@@ -228,7 +228,7 @@ func (a *Alerts) RemoveAlert(ctx context.Context, name string) error {
 	})
 }
 
-// TestAlert implements api.Alerts.
+// TestAlert carries out api.Client.TestAlert.
 func (a *Alerts) TestAlert(ctx context.Context, name string) error {
 	r, err := a.find(name)
 	if err != nil {

@@ -38,7 +38,7 @@ func (p *Past) answer(_ context.Context, _ string, since time.Time) (api.PastWar
 	return c.server.RequestLog().Month.Warnings(c.self, since, p.tracker.Ongoing()), nil
 }
 
-// PastWarnings implements api.WarningSource.
+// PastWarnings carries out api.Client.PastWarnings.
 func (p *Past) PastWarnings(ctx context.Context, since time.Time) (api.PastWarnings, error) {
 	answers, silent := p.ask(ctx, p.connections.peersNamed(""), since)
 	parts := ownPart(ctx, func(ctx context.Context) (api.PastWarnings, error) { return p.answer(ctx, "", since) })

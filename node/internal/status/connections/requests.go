@@ -19,7 +19,7 @@ import (
 // maxRequestsAnswer leaves room for the rest of a message.
 const maxRequestsAnswer = gossip.MaxNoteBody - 1<<10
 
-// Requests implements api.RequestSource.
+// Requests carries out api.Client.Requests.
 func (c *Connections) Requests(ctx context.Context, q *requestlog.Query) (api.Requests, error) {
 	peers := c.peersNamed(q.POP)
 	withSelf := q.POP == "" || q.POP == c.self

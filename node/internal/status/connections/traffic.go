@@ -18,7 +18,7 @@ func (c *Connections) answerTraffic(ctx context.Context, _ string, _ bool) (*api
 	return new(c.ownTraffic(ctx)), nil
 }
 
-// Traffic implements api.TrafficSource.
+// Traffic carries out api.Client.Traffic.
 func (c *Connections) Traffic(ctx context.Context) api.Traffic {
 	sum := c.ownTraffic(ctx) // first, so that a silent peer does not make it newer than the answers
 	pops := c.peers.POPs()

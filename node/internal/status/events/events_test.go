@@ -31,7 +31,7 @@ func newTestFeed() *Feed {
 }
 
 // read returns the events that a stream has now, in short form.
-func read(t *testing.T, s api.Stream) string {
+func read(t *testing.T, s *Stream) string {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

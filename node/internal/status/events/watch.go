@@ -18,8 +18,10 @@ const (
 	maxEventsPerRead = 64
 )
 
-// Watch implements api.Watches.
-func (f *Feed) Watch(from string, wanted api.WatchFilter) (api.Stream, error) {
+// Watch returns a stream that continues after the event with the ID from. If from is "now", the stream has only new
+// changes. If it is empty or too old, the stream starts with all current states. The error is a *mesh.FieldError, or
+// wraps api.ErrUnavailable.
+func (f *Feed) Watch(from string, wanted api.WatchFilter) (*Stream, error) {
 	filter := feed.Filter{App: wanted.App}
 	for _, kind := range wanted.Kinds {
 		if !slices.Contains(feed.Kinds, feed.Kind(kind)) {
@@ -44,7 +46,7 @@ func (f *Feed) Watch(from string, wanted api.WatchFilter) (api.Stream, error) {
 	if err := f.refuseLocked(); err != nil { // it may have changed meanwhile
 		return nil, err
 	}
-	s := &stream{source: f}
+	s := &Stream{source: f}
 	if from == "now" {
 		s.reader = f.log.OpenNow(filter)
 	} else {
@@ -70,15 +72,15 @@ func (f *Feed) refuseLocked() error {
 	return nil
 }
 
-// stream is one watcher's position in the log.
-type stream struct {
+// Stream is one watcher's position in the log. Only one goroutine can use it, and must close it.
+type Stream struct {
 	source *Feed
 	reader *feed.Reader
 	ended  bool
 }
 
-// Next implements api.Stream.
-func (s *stream) Next(ctx context.Context) ([]api.Event, error) {
+// Next waits for events. If ctx ends before there are any, it returns the error of ctx. An event of the type "end" is the last.
+func (s *Stream) Next(ctx context.Context) ([]api.Event, error) {
 	if s.ended {
 		return nil, io.EOF
 	}
@@ -110,15 +112,15 @@ func views(events []feed.Event) []api.Event {
 	return out
 }
 
-// At implements api.Stream.
-func (s *stream) At() string {
+// At returns the ID from which a later stream can continue.
+func (s *Stream) At() string {
 	s.source.mu.Lock()
 	defer s.source.mu.Unlock()
 	return s.source.log.At(s.reader).String()
 }
 
-// Close implements api.Stream.
-func (s *stream) Close() {
+// Close ends the stream.
+func (s *Stream) Close() {
 	s.source.mu.Lock()
 	defer s.source.mu.Unlock()
 	s.source.log.Close(s.reader)

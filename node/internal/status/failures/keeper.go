@@ -179,7 +179,7 @@ func (k *Keeper) accept(app string) {
 	k.save()
 }
 
-// Accept implements api.Accepter.
+// Accept carries out api.Client.Accept.
 func (k *Keeper) Accept(ctx context.Context, app string) (api.Confirmed, error) {
 	if k.router.Snapshot().Service(app).HTTP == "" {
 		return api.Confirmed{}, &mesh.FieldError{Field: "app", Message: fmt.Sprintf(`%+.80q is no site: "edgeproxy service list" has the names`, app)}
