@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
+	"github.com/hbollon/go-edlib"
 	"github.com/spf13/pflag"
 	"pgregory.net/rapid"
 )
@@ -184,7 +184,7 @@ func TestNearestFindsSlips(t *testing.T) {
 			hint := unknownHint(slip, Setting.FileKey)
 			key := strings.TrimSuffix(strings.TrimPrefix(hint, "did you mean "), "?")
 			found, ok := byFileKey(key)
-			if !ok || key != s.Key && human.EditDistance(slip, key) > 1 && human.EditDistance(slip, normalizeName(found.Flag)) > 1 {
+			if !ok || key != s.Key && edlib.OSADamerauLevenshteinDistance(slip, key) > 1 && edlib.OSADamerauLevenshteinDistance(slip, normalizeName(found.Flag)) > 1 {
 				t.Fatalf("%s: %s", slip, hint)
 			}
 		}
@@ -194,17 +194,6 @@ func TestNearestFindsSlips(t *testing.T) {
 			}
 		}
 	})
-}
-
-func TestDistance(t *testing.T) {
-	for _, tt := range []struct {
-		a, b string
-		want int
-	}{{"", "", 0}, {"a", "", 1}, {"ab", "ba", 1}, {"kitten", "sitting", 3}, {"ca", "abc", 3}} {
-		if got, back := human.EditDistance(tt.a, tt.b), human.EditDistance(tt.b, tt.a); got != tt.want || back != tt.want {
-			t.Errorf("%s, %s: %d and %d, want %d", tt.a, tt.b, got, back, tt.want)
-		}
-	}
 }
 
 func TestSecretIsNotPrinted(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/internal/human"
+	"github.com/hbollon/go-edlib"
 )
 
 // candidate is a name that exists: how to show it, and the names that people may use for it.
@@ -48,7 +49,7 @@ func nearest(name string, in []candidate) string {
 	for _, c := range in {
 		for _, n := range c.names {
 			n = normalizeName(n)
-			d := human.EditDistance(name, n)
+			d := edlib.OSADamerauLevenshteinDistance(name, n)
 			if strings.HasPrefix(n, name+"_") {
 				d = min(d, 1) // the rest was forgotten: db_reload for db_reload_secs
 			}

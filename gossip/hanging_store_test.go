@@ -55,12 +55,12 @@ func hangingStoreBubble(t *testing.T, f func(*testing.T, *detourLab)) {
 	})
 }
 
-func TestTunnelsCallsAndDetoursDoNotWaitForTheStore(t *testing.T) {
+func TestLinksCallsAndDetoursDoNotWaitForTheStore(t *testing.T) {
 	hangingStoreBubble(t, func(t *testing.T, l *detourLab) {
 		l.cutPair("a", "b")
 		l.expectPath(20*time.Second, "c")
 		for _, pair := range [][2]string{{"a", "c"}, {"c", "a"}, {"a", "b"}} {
-			if err := echo(l.openTunnel(pair[0], pair[1])); err != nil {
+			if err := echo(l.openLink(pair[0], pair[1])); err != nil {
 				t.Errorf("tunnel %v: %v", pair, err)
 			}
 			if err := l.call(pair[0], pair[1]); err != nil {
@@ -70,7 +70,7 @@ func TestTunnelsCallsAndDetoursDoNotWaitForTheStore(t *testing.T) {
 	})
 }
 
-func TestStreamThatWaitsForTheStoreDelaysNoTunnelAndGetsNoBye(t *testing.T) {
+func TestStreamThatWaitsForTheStoreDelaysNoLinkAndGetsNoBye(t *testing.T) {
 	hangingStoreBubble(t, func(t *testing.T, l *detourLab) {
 		b := l.pops["b"].mesh
 		conn, err := b.transport.DialDirect(t.Context(), "c", l.peer("c").Addr)
@@ -83,7 +83,7 @@ func TestStreamThatWaitsForTheStoreDelaysNoTunnelAndGetsNoBye(t *testing.T) {
 			streamErr <- err
 		}()
 		began := time.Now()
-		if l.openTunnel("a", "c"); time.Since(began) > time.Second {
+		if l.openLink("a", "c"); time.Since(began) > time.Second {
 			t.Errorf("the tunnel opened after %v", time.Since(began))
 		}
 		err = <-streamErr

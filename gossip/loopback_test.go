@@ -21,7 +21,7 @@ type realPOP struct {
 	addr  string
 	heard chan crdt.Applied
 
-	tunnels chan net.Conn // opened by peers
+	links chan net.Conn // opened by peers
 }
 
 func realPOPs(t testing.TB, names ...string) (pops []*realPOP) {
@@ -32,7 +32,7 @@ func realPOPs(t testing.TB, names ...string) (pops []*realPOP) {
 	key := clusterKey(t, "A")
 	var roster []Peer
 	for _, name := range names {
-		p := &realPOP{store: newMemStore(name), heard: make(chan crdt.Applied, 1<<16), tunnels: make(chan net.Conn, 1)}
+		p := &realPOP{store: newMemStore(name), heard: make(chan crdt.Applied, 1<<16), links: make(chan net.Conn, 1)}
 		ln, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
@@ -40,7 +40,7 @@ func realPOPs(t testing.TB, names ...string) (pops []*realPOP) {
 		p.addr = ln.Addr().String()
 		p.Replicator, err = New(Config{
 			Node: name, Nonce: name, Credentials: credentials(t, name, key), Store: p.store,
-			Tunnel: func(_ string, conn net.Conn) { p.tunnels <- conn },
+			ServeLink: func(_ string, conn net.Conn) { p.links <- conn },
 			Applied: func(_ string, a crdt.Applied) {
 				if len(a.Changed) > 0 {
 					p.heard <- a

@@ -55,14 +55,14 @@ func (l *detourLab) expectBehindNAT(want string) {
 	}
 }
 
-func TestPOPsBehindNATTakeTunnelsAndCalls(t *testing.T) {
+func TestPOPsBehindNATTakeLinksAndCalls(t *testing.T) {
 	for name, fanoutLimit := range map[string]int{"full mesh": 32, "large mesh": 2} {
 		t.Run(name, func(t *testing.T) {
 			natBubble(t, fanoutLimit, func(t *testing.T, l *detourLab, _ *atomic.Bool) {
 				time.Sleep(2 * time.Minute) // streams that are not needed have ended
 				l.expectBehindNAT("a b")
 				for _, pair := range [][2]string{{"c", "a"}, {"d", "b"}, {"a", "b"}, {"b", "a"}} {
-					if err := echo(l.openTunnel(pair[0], pair[1])); err != nil {
+					if err := echo(l.openLink(pair[0], pair[1])); err != nil {
 						t.Errorf("tunnel %v: %v", pair, err)
 					}
 					if err := l.call(pair[0], pair[1]); err != nil {

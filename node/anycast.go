@@ -18,7 +18,7 @@ func newAnnouncer(p *parts, upgrader *upgrade.Upgrader) (*anycast.Announcer, err
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", p.cfg.Origin("anycast"), err)
 	}
-	cfg := anycast.Config{Self: p.self.Node, Upgraded: p.opts.Estate.Succeeds(), Now: p.meshTime}
+	cfg := anycast.Config{Self: p.self.Node, Upgraded: p.opts.Inherited.Succeeds(), Now: p.meshTime}
 	return anycast.NewAnnouncer(cfg, routes, anycastPOP{p, upgrader}, &p.db, p.log), nil
 }
 

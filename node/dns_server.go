@@ -15,7 +15,7 @@ func newDNSServer(p *parts) (*dns.Server, error) {
 		return nil, nil
 	}
 	server, err := dns.New(dns.Config{
-		Self: p.configuredPOP(), Upgraded: p.opts.Estate.Succeeds(),
+		Self: p.configuredPOP(), Upgraded: p.opts.Inherited.Succeeds(),
 		DNS: nameserver.Config{Domain: cfg.DNSDomain, Overlay: cfg.WGNetworks, Forward: cfg.DNSForward, Public: cfg.PublicZones, Clients: cfg.DNSClients},
 	}, dns.Parts{Mesh: &p.db, Router: p.router, Countries: p.geo, Health: p.health, Overlay: p.overlay, POPs: p.pops, Readiness: p.readiness}, p.log)
 	if err != nil {

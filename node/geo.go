@@ -15,7 +15,7 @@ func (p *process) openGeo() (*mmdb.Resolver, error) {
 	if err != nil {
 		return nil, err
 	}
-	countries, err := mmdb.New(mmdb.Config{Path: p.cfg.GeoIPPath, AllowFallback: !p.opts.Estate.Succeeds()}, table)
+	countries, err := mmdb.New(mmdb.Config{Path: p.cfg.GeoIPPath, AllowFallback: !p.opts.Inherited.Succeeds()}, table)
 	if err != nil {
 		return nil, err
 	}

@@ -16,7 +16,7 @@ func (n *Node) metrics() http.Handler {
 		Version: n.opts.Version, Node: n.installation.Node, Region: n.cfg.Region, MaxBackends: n.cfg.BackendMetrics, Forwards: len(n.cfg.DNSForward) > 0,
 	}, metrics.Parts{
 		Router: n.router, Keys: n.affinity.Keys(), Server: n.server, Health: n.health, Countries: n.geo, Certificates: n.certs, Events: n.eventFeed, Losses: n.losses, Outcomes: n.outcomes, Warnings: n.warnings, Overlay: n.overlay,
-		Tunnels: n.tunnels, Gates: n.gates, Registrations: &n.registryCounts, Rights: n.rightsClient, DNS: n.dnsServer, Announcer: n.announcer,
+		Links: n.links, Gates: n.gates, Registrations: &n.registryCounts, Rights: n.rightsClient, DNS: n.dnsServer, Announcer: n.announcer,
 	}, measuredPOP{n.parts}, n.log)
 }
 

@@ -88,7 +88,7 @@ func newBackendParts(p *process, opened resources) (*backendParts, error) {
 type proxyParts struct {
 	*backendParts
 	certs        *certs.Certificates
-	tunnels      *links.Tunnels
+	links        *links.Links
 	rightsClient *meshwide.EscrowClient // nil without strict limits
 	server       *proxy.Server
 	bindings     *meshwide.BindingKeeper
@@ -104,12 +104,12 @@ func newProxyParts(p *backendParts, certificates *certs.Certificates) (*proxyPar
 	if cfg.StrictLimits && p.db.Store().ReadOnly() {
 		return nil, errStrictReadOnly
 	}
-	tunnels := links.New(links.Config{ConnectTimeout: p.connectTimeout, StrictLimits: cfg.StrictLimits, Sockets: p.files, Gates: p.gates},
+	toPOPs := links.New(links.Config{ConnectTimeout: p.connectTimeout, StrictLimits: cfg.StrictLimits, Sockets: p.files, Gates: p.gates},
 		&p.db, p.router, p.loopGuard, p.log)
-	p.router.UseCarriers(tunnels)
+	p.router.UseCarriers(toPOPs)
 	proxyCfg := proxy.Config{
 		Settings: proxySettings(cfg, 0), Relay: proxy.Relay(cfg.Relay), BufferDir: filepath.Dir(cfg.DBPath),
-		Certificates: certificates, Overlay: p.overlay, Tunnels: tunnels, OverloadGates: p.gates,
+		Certificates: certificates, Overlay: p.overlay, Links: toPOPs, OverloadGates: p.gates,
 		Sockets: p.files, Directory: p.files.Directory, OtherDescriptors: p.files.Descriptors,
 	}
 	var rights *meshwide.EscrowClient
@@ -118,11 +118,11 @@ func newProxyParts(p *backendParts, certificates *certs.Certificates) (*proxyPar
 		proxyCfg.Rights = rights
 	}
 	server := proxy.New(proxyCfg, p.router, p.geo, p.logOf("proxy"))
-	tunnels.UseProxy(server)
+	toPOPs.UseProxy(server)
 	server.RequestLog().Month.SetFile(cfg.DBPath + ".traffic")
 	rateCfg := meshwide.RateLimitsConfig{Self: self, Peers: &p.db, Paths: p.db.Paths, Snapshot: p.router.Snapshot, MeshTime: p.meshTime}
 	built := &proxyParts{
-		backendParts: p, certs: certificates, tunnels: tunnels, rightsClient: rights, server: server,
+		backendParts: p, certs: certificates, links: toPOPs, rightsClient: rights, server: server,
 		bindings:    meshwide.NewBindingKeeper(p.affinity, p.router, server),
 		keySharer:   meshwide.NewKeySharer(p.affinity.Keys(), p.router, &p.db, p.db.Paths, cfg.FanoutLimit),
 		rateLimits:  meshwide.NewRateLimits(rateCfg, server.RateLimits(), p.logOf("limits")),
@@ -165,7 +165,7 @@ func newParts(p *proxyParts) *parts {
 	}, p.server, p.router, p.affinity, p.log)
 	catchUp := func(ctx context.Context) error { return p.catchUp(ctx, ports) }
 	exchange := questions.New(&p.db)
-	prober := monitor.NewProber(p.health, p.server.Clients(), p.server.Outliers(), links.CheckLinks{Tunnels: p.tunnels})
+	prober := monitor.NewProber(p.health, p.server.Clients(), p.server.Outliers(), links.CheckLinks{Links: p.links})
 	outcomes := failures.New(self, p.server, p.router, p.log)
 	loads := &connections.Loads{Self: p.self, Router: p.router, Mesh: &p.db, Outcomes: outcomes,
 		Local: replication.NewLoad(self, p.installation.Incarnation, p.router, p.health)}

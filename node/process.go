@@ -48,8 +48,8 @@ type process struct {
 
 func newProcess(cfg *config.Config, opts Options, log zerolog.Logger) *process {
 	p := &process{opts: opts, log: log, cfg: cfg, limits: readiness.DefaultWatchdogLimits}
-	p.readiness = readiness.New(&p.db, opts.Estate.Succeeds())
-	p.sockets = newSockets(opts.Estate, &p.previous, log)
+	p.readiness = readiness.New(&p.db, opts.Inherited.Succeeds())
+	p.sockets = newSockets(opts.Inherited, &p.previous, log)
 	p.latest.Store(cfg)
 	p.positions.Store(new(regionPositions(cfg)))
 	return p
@@ -68,7 +68,7 @@ func (p *process) openDatabase(ctx context.Context) (err error) {
 	if errors.Is(lockErr, installation.ErrLocked) {
 		return lockErr
 	}
-	if err := installation.Rejoin(cfg.DBPath, cfg.Drain, p.opts.Estate.IsFromSystemd()); err != nil {
+	if err := installation.Rejoin(cfg.DBPath, cfg.Drain, p.opts.Inherited.IsFromSystemd()); err != nil {
 		return err
 	}
 	if p.installation, err = installation.Open(cfg, p.opts.Now()); err != nil {

@@ -19,7 +19,7 @@ import (
 // This file opens the sockets at which a POP serves clients, its API and DNS, or inherits them from
 // systemd or the process before this one.
 //
-//	s := node.newSockets(estate, &previous, log)
+//	s := node.newSockets(inherited, &previous, log)
 //	err := s.Open(ctx, cfg)
 //	defer s.Close()
 //
@@ -35,15 +35,15 @@ type socketSet struct {
 	Reports  []*os.File                    // inherited: draining processes report their connections there
 	Unserved []string                      // names of the inherited sockets that this process does not serve
 
-	estate   *handover.Estate
-	previous *upgrade.State
-	log      zerolog.Logger
+	inherited *handover.Inherited
+	previous  *upgrade.State
+	log       zerolog.Logger
 }
 
-// newSockets returns sockets that are not open yet. estate has those that can be inherited, and previous is the state
+// newSockets returns sockets that are not open yet. inherited has those that can be inherited, and previous is the state
 // of the process before this one. Open sets in it which sockets systemd owns.
-func newSockets(estate *handover.Estate, previous *upgrade.State, log zerolog.Logger) *socketSet {
-	return &socketSet{estate: estate, previous: previous, log: log}
+func newSockets(inherited *handover.Inherited, previous *upgrade.State, log zerolog.Logger) *socketSet {
+	return &socketSet{inherited: inherited, previous: previous, log: log}
 }
 
 // Open opens the sockets for clients, the API and DNS. It uses inherited sockets if they have the configured
@@ -64,11 +64,11 @@ func (s *socketSet) Open(ctx context.Context, cfg *config.Config) error {
 	if err := s.openDNS(ctx, cfg); err != nil {
 		return err
 	}
-	s.Reports = s.estate.Take(upgrade.SocketDraining)
-	if s.Services, err = s.previous.ServiceListeners(s.estate); err != nil {
+	s.Reports = s.inherited.Take(upgrade.SocketDraining)
+	if s.Services, err = s.previous.ServiceListeners(s.inherited); err != nil {
 		return err
 	}
-	for _, name := range s.estate.Left() {
+	for _, name := range s.inherited.Left() {
 		names := []string{upgrade.SocketListen, upgrade.SocketAPI, upgrade.SocketDNS, upgrade.SocketDNSUDP}
 		s.warnOfUnserved(name, "its name (FileDescriptorName in systemd) must be one of "+strings.Join(names, ", "))
 	}
@@ -84,10 +84,10 @@ func (s *socketSet) warnOfUnserved(name, reason string) {
 // decides the address, and not the setting.
 func (s *socketSet) isActivated(name string) bool {
 	if name == upgrade.SocketListen {
-		s.previous.Kept = s.previous.Kept || s.estate.IsFromSystemd()
+		s.previous.Kept = s.previous.Kept || s.inherited.IsFromSystemd()
 		return s.previous.Kept
 	}
-	if s.estate.IsFromSystemd() {
+	if s.inherited.IsFromSystemd() {
 		s.previous.Activated = append(s.previous.Activated, name)
 	}
 	return slices.Contains(s.previous.Activated, name)
@@ -96,7 +96,7 @@ func (s *socketSet) isActivated(name string) bool {
 // openClients opens the default listener, unless the setting turns it off.
 func (s *socketSet) openClients(ctx context.Context, cfg *config.Config) error {
 	if cfg.Listen == config.Off {
-		for _, f := range s.estate.Take(upgrade.SocketListen) {
+		for _, f := range s.inherited.Take(upgrade.SocketListen) {
 			f.Close()
 			s.Unserved = append(s.Unserved, upgrade.SocketListen)
 			if s.isActivated(upgrade.SocketListen) {
@@ -117,7 +117,7 @@ func (s *socketSet) openClients(ctx context.Context, cfg *config.Config) error {
 // inherit returns the inherited listeners with this name, or a new one if
 // there are none or the configured address has changed.
 func (s *socketSet) inherit(ctx context.Context, cfg *config.Config, name, key, addr string) ([]*net.TCPListener, error) {
-	lns, err := s.estate.Listeners(name)
+	lns, err := s.inherited.Listeners(name)
 	if err != nil {
 		return nil, err
 	}
@@ -138,7 +138,7 @@ func (s *socketSet) inherit(ctx context.Context, cfg *config.Config, name, key, 
 	}
 	// During an upgrade the old process may hold the port of a default address. Then
 	// this is an error: on a free port instead, clients would not find the service.
-	ln, err := listeners.Listen(ctx, cfg, key, addr, cfg.Explicit(key) || s.estate.Succeeds(), s.log)
+	ln, err := listeners.Listen(ctx, cfg, key, addr, cfg.Explicit(key) || s.inherited.Succeeds(), s.log)
 	return []*net.TCPListener{ln}, err
 }
 

@@ -16,22 +16,22 @@ import (
 // openDNS opens the sockets. It uses inherited ones if they have the configured address,
 // and opens new ones otherwise.
 func (s *socketSet) openDNS(ctx context.Context, cfg *config.Config) error {
-	streams, err := s.estate.Listeners(upgrade.SocketDNS)
+	streams, err := s.inherited.Listeners(upgrade.SocketDNS)
 	if err != nil {
 		return err
 	}
-	packets, err := s.estate.Packets(upgrade.SocketDNSUDP)
+	packets, err := s.inherited.Packets(upgrade.SocketDNSUDP)
 	if err != nil {
 		return err
 	}
-	inherited := &dns.Sockets{UDP: packets}
+	passed := &dns.Sockets{UDP: packets}
 	for _, ln := range streams {
-		inherited.TCP = append(inherited.TCP, ln)
+		passed.TCP = append(passed.TCP, ln)
 	}
 	if len(streams) > 0 && len(packets) > 0 {
 		held := streams[0].Addr().String()
 		if s.isActivated(upgrade.SocketDNS) || cfg.DNSListen() != "" && s.previous.Addr("dns_addr", cfg.DNSListen()) == held {
-			s.DNS = inherited
+			s.DNS = passed
 			s.DNS.AddAnycast(ctx, cfg.DNSListen(), cfg.Anycast, s.log)
 			return nil
 		}
@@ -46,7 +46,7 @@ func (s *socketSet) openDNS(ctx context.Context, cfg *config.Config) error {
 		s.log.Warn().Int("tcp", len(streams)).Int("udp", len(packets)).
 			Msg("ignoring an inherited DNS socket, " + state + ": systemd must pass both a TCP socket (FileDescriptorName=" + upgrade.SocketDNS + ") and a UDP socket (FileDescriptorName=" + upgrade.SocketDNSUDP + ")")
 	}
-	inherited.Close()
+	passed.Close()
 	if cfg.DNSListen() == "" {
 		return nil
 	}

@@ -82,7 +82,7 @@ func startSuccessor(t *testing.T, db string, files []string, state upgrade.State
 
 // runSuccessor runs a POP as the command serve does.
 func runSuccessor(t *testing.T, db string) {
-	estate, err := handover.Inherit()
+	inherited, err := handover.Inherit()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -91,7 +91,7 @@ func runSuccessor(t *testing.T, db string) {
 		"EDGEPROXY_GOSSIP_ADDR=127.0.0.1:0", "EDGEPROXY_SYNC_ADDR=127.0.0.1:0",
 	}, config.ReadFile)
 	if err == nil {
-		err = New(cfg, Options{Version: "new", Estate: estate}, zerolog.Nop()).Run(t.Context())
+		err = New(cfg, Options{Version: "new", Inherited: inherited}, zerolog.Nop()).Run(t.Context())
 	}
-	estate.Fail(err)
+	inherited.Fail(err)
 }

@@ -17,8 +17,8 @@ func (s *Server) hasDescriptors(n int64) bool {
 		return true
 	}
 	used := 2*s.Active() + s.httpDescriptors.Load()
-	if s.tunnels != nil {
-		used += s.tunnels.Active()
+	if s.links != nil {
+		used += s.links.Active()
 	}
 	if s.otherDescriptors != nil {
 		used += s.otherDescriptors()

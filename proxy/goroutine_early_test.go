@@ -19,7 +19,7 @@ import (
 // scriptedPOP takes early data. It answers a request only when it has all the early data that it
 // expects. The backend "refuses" then refuses, "silent" gives no answer, and any other is an echo.
 type scriptedPOP struct {
-	tunnelTo
+	linkTo
 	t           *testing.T
 	first, more string
 }
@@ -91,8 +91,8 @@ func TestEarlyData(t *testing.T) {
 			t.Run(name+"/"+impl.name, func(t *testing.T) {
 				b := newBackend(t, echo)
 				targets := []target{{id: test.backend, addr: b.addr}, {id: "next", addr: b.addr, rank: 1}}
-				pop := scriptedPOP{tunnelTo{b.addr}, t, test.first, test.more}
-				r := start(t, impl.make, setup{Config: Config{Tunnels: pop}, targets: targets, port: NewPort()})
+				pop := scriptedPOP{linkTo{b.addr}, t, test.first, test.more}
+				r := start(t, impl.make, setup{Config: Config{Links: pop}, targets: targets, port: NewPort()})
 				r.relayUnderTest.(counting).Set(r.port, test.service)
 				snap := snapshot(t, targets)
 				meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) {

@@ -27,7 +27,7 @@ var buffers = sync.Pool{New: func() any { b := make([]byte, bufferSize); return 
 type socket struct {
 	connection
 	raw syscall.RawConn // to wait until it is readable or writable
-	fd  int             // -1 for a connection with TLS, of the Overlay or of Tunnels
+	fd  int             // -1 for a connection with TLS, of the Overlay or of Links
 }
 
 // initFD finds the descriptor. It returns an error if the socket is closed.

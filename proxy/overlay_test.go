@@ -102,20 +102,20 @@ func TestAnswersThatOvertakeTheWrite(t *testing.T) {
 	caseTurnedAway(t, func(t testing.TB, s setup) *relay { return start(t, newRelay, s) })
 }
 
-// tunnelTo is a Tunnels that reaches one backend.
-type tunnelTo struct{ backend netip.AddrPort }
+// linkTo is a Links that reaches one backend.
+type linkTo struct{ backend netip.AddrPort }
 
-func (t tunnelTo) Dial(ctx context.Context, _, _ string) (net.Conn, error) {
+func (t linkTo) Dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	return fullOverlay{}.DialContext(ctx, "tcp", t.backend.String())
 }
 
-func (tunnelTo) DialEarly(context.Context, string, string, dialer.Early) (net.Conn, error) {
+func (linkTo) DialEarly(context.Context, string, string, dialer.Early) (net.Conn, error) {
 	return nil, errors.ErrUnsupported
 }
 
-func (tunnelTo) LinkID(string) uint32               { return 0 }
-func (tunnelTo) Ping(context.Context, string) error { return nil }
-func (tunnelTo) Active() int64                      { return 0 }
+func (linkTo) LinkID(string) uint32               { return 0 }
+func (linkTo) Ping(context.Context, string) error { return nil }
+func (linkTo) Active() int64                      { return 0 }
 
 // TestPickedOnce: a backend that only another POP reaches is picked once for each connection, so
 // that its share is that of any backend.
@@ -124,7 +124,7 @@ func TestPickedOnce(t *testing.T) {
 	b := newBackend(t, echo)
 	for _, impl := range implementations {
 		targets := []target{{id: "far", addr: b.addr}}
-		r := start(t, impl.make, setup{Config: Config{Tunnels: tunnelTo{b.addr}}, targets: targets})
+		r := start(t, impl.make, setup{Config: Config{Links: linkTo{b.addr}}, targets: targets})
 		snap := snapshot(t, targets)
 		meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) { all[0].At, all[0].Through = "other", "other" })
 		r.router.Update(snap, time.Now())

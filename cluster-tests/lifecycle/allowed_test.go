@@ -16,18 +16,18 @@ import (
 //	down   open connections are cut, and new ones are refused
 //	any    open and new connections fail in any way
 //
-// The apps of tunnel run on the machines of all POPs but the first. So the connections to an app
+// The apps of link run on the machines of all POPs but the first. So the connections to an app
 // end with its POP, and the first POP has no app while it is cut off. "crash" and "links fail" are
 // moments: they affect only the connections that are open then.
 //
-// The apps of httptunnel and website run beside those of tunnel. Their requests end before a
+// The apps of httplink and website run beside those of link. Their requests end before a
 // POP stops. A request that is sent into a link that has just been cut gets no answer. With early
 // data, which website has, a POST is in that link before the POP can know, and cannot be repeated.
-// The same goes for a POST of httptunnel that gets a pooled connection.
+// The same goes for a POST of httplink that gets a pooled connection.
 //
 // "rollback" goes to the last release.
 const allowedFailures = `
-event                   | at     | tcp  | passthrough | ordered | files | tunnel | port80 | http | httptunnel | website
+event                   | at     | tcp  | passthrough | ordered | files | link | port80 | http | httplink | website
 upgrade                 | all    | none | none        | none    | none  | none   | none   | none | none       | none
 option changed          | all    | none | none        | none    | none  | none   | none   | none | none       | none
 service added, removed  | all    | none | none        | none    | none  | none   | none   | none | none       | none

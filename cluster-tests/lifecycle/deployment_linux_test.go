@@ -78,7 +78,7 @@ func deploy(t *testing.T, group string) *deployment {
 	go d.clock.run(t.Context())
 	m, network := harness.PlanNetMesh(t, len(popNames), "EDGEPROXY_LOG_LEVEL=info", "EDGEPROXY_DRAIN_SECS=4", "EDGEPROXY_HTTP_ADDR=:80")
 	d.network = network
-	d.fileCert = d.fileCA.Issue(t, filesName, passthroughName, httpTunnelName, websiteName, stagingName)
+	d.fileCert = d.fileCA.Issue(t, filesName, passthroughName, httpLinkName, websiteName, stagingName)
 	d.startAuthority()
 	for i, p := range m.POPs {
 		d.spare = append(d.spare, d.prepare(p, i))

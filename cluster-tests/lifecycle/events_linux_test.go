@@ -228,7 +228,7 @@ func forgetPOP(d *deployment) {
 }
 
 // popToLose returns the POP that has ordered the certificate, since its loss matters most. The
-// first POP has to stay, because its clients are those that use tunnels.
+// first POP has to stay, because its clients are those that use links.
 func popToLose(d *deployment) *pop {
 	orderer := strings.TrimSpace(d.pops[0].SQL(d.t, "SELECT pop FROM certs WHERE names = '"+orderedName+"'"))
 	return d.pops[max(1, slices.IndexFunc(d.pops, func(p *pop) bool { return p.name == orderer }))]

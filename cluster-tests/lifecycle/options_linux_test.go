@@ -27,7 +27,7 @@ type optionChange struct {
 // unusedApp has a service without clients, for the options whose purpose is to keep clients out.
 const unusedApp = "unused"
 
-var httpApps = []string{"http", "httptunnel"}
+var httpApps = []string{"http", "httplink"}
 
 // optionChanges has a change for each flag of "service set". No client has a reason to fail with
 // any of these values.
@@ -73,7 +73,7 @@ var optionChanges = []optionChange{
 	{flag: "maintenance", to: "true", back: "false", with: "--maintenance-except=all", apps: httpApps},
 	{flag: "maintenance-except", to: "DE", back: "", apps: httpApps},
 	{flag: "error-page", to: "/etc/hosts", back: "", apps: httpApps},
-	{flag: "host", to: httpTunnelName + ",*.example.org", back: httpTunnelName, apps: []string{"httptunnel"}},
+	{flag: "host", to: httpLinkName + ",*.example.org", back: httpLinkName, apps: []string{"httplink"}},
 	{flag: "alpn", to: "h2,http/1.1", back: "", apps: []string{"ordered", "files"}},
 	{flag: "listen", to: ":5432,:5433", back: ":5432", apps: []string{"tcp"}},
 	{flag: "listen", to: ":8443,:443", back: ":443", apps: []string{"passthrough", "ordered", "files"}},

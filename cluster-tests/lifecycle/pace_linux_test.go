@@ -27,7 +27,7 @@ type focus struct {
 // noClients is the focus that gives all clients the medium pause.
 var noClients = focus{services: []string{}}
 
-// includes reports whether the clients of a service at a POP use that part. A tunnel may lead to any POP.
+// includes reports whether the clients of a service at a POP use that part. A link may lead to any POP.
 func (f focus) includes(pop string, s service) bool {
 	return (f.pop == "" || f.pop == pop || s.backends == besidePOPs && pop == popNames[0]) &&
 		(f.services == nil || slices.Contains(f.services, s.name))

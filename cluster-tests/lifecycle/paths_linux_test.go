@@ -30,7 +30,7 @@ func cutOneWay(d *deployment) {
 
 // cutFromOnlyServer drops the packets of the other direction, while the app has no other server.
 func cutFromOnlyServer(d *deployment) {
-	d.run("backend", "disable", "tunnel-"+d.pops[2].name)
+	d.run("backend", "disable", "link-"+d.pops[2].name)
 	breakPath(d, "only server cut off", "one way", func() { d.dropAt(d.pops[0], "cut", "ip saddr "+d.network.Addr(d.pops[1].machine)) })
 	healPath(d)
 }
@@ -46,7 +46,7 @@ func moveBehindNAT(d *deployment) {
 	d.end()
 
 	d.begin("behind NAT", home)
-	d.run("backend", "disable", "tunnel-"+d.pops[2].name)
+	d.run("backend", "disable", "link-"+d.pops[2].name)
 	d.reconnectClients()
 	d.watch()
 	breakPath(d, "only server cut off", "behind NAT", d.cutPair)
@@ -68,7 +68,7 @@ func breakPath(d *deployment, event, details string, cut func()) {
 	cut()
 	d.begin(event, nil, details)
 	d.pace.hurry(noClients)
-	checkNewClients(d, d.timeline.table.allows(cell{event, "tunnel", false}, unserved))
+	checkNewClients(d, d.timeline.table.allows(cell{event, "link", false}, unserved))
 	d.begin("detour", nil)
 	d.pace.hurry(noClients)
 	waitForPath(d, d.pops[2].name)
@@ -78,7 +78,7 @@ func breakPath(d *deployment, event, details string, cut func()) {
 func healPath(d *deployment) {
 	d.heal()
 	waitForPath(d, "")
-	d.run("backend", "enable", "tunnel-"+d.pops[2].name)
+	d.run("backend", "enable", "link-"+d.pops[2].name)
 	d.end()
 }
 
@@ -86,7 +86,7 @@ func healPath(d *deployment) {
 // Each must be served within that limit. If mayFail, it is enough that all are served from some moment
 // within the limit on.
 func checkNewClients(d *deployment, mayFail bool) {
-	tunnel := serviceNamed("tunnel")
+	link := serviceNamed("link")
 	type visit struct {
 		began, ended time.Duration // since the cut
 		err          error
@@ -98,7 +98,7 @@ func checkNewClients(d *deployment, mayFail bool) {
 		d.clock.wait(cutAt, time.Duration(i)*pause)
 		clients.Go(func() {
 			began := d.clock.since(cutAt)
-			conn, err := d.newClient(d.pops[0], tunnel).connect()
+			conn, err := d.newClient(d.pops[0], link).connect()
 			if visits[i] = (visit{began, d.clock.since(cutAt), err}); err == nil {
 				conn.Close()
 			}
@@ -132,7 +132,7 @@ func waitForPath(d *deployment, via string) {
 			}
 			commands := [][]string{{"pop", "list"}, {"status"}}
 			if i == 0 {
-				commands = append(commands, []string{"explain", "8.8.8.8", "--app", "tunnel"})
+				commands = append(commands, []string{"explain", "8.8.8.8", "--app", "link"})
 			}
 			for _, args := range commands {
 				if _, out, _ := p.Run(d.t, args...); strings.Contains(out, " via "+via) != (via != "") {

@@ -21,7 +21,7 @@ func setPolicies(d *deployment) {
 			d.run("service", "set", s.name, "--to", s.name+"=50,"+next+"=50")
 		}
 	}
-	d.run("service", "set", "tunnel", "--health-check", `tcp send="ping\n" expect="tunnel: ping"`)
+	d.run("service", "set", "link", "--health-check", `tcp send="ping\n" expect="link: ping"`)
 	d.end()
 }
 
@@ -36,7 +36,7 @@ func (d *deployment) addOwnMachine(s service, app string) {
 func deployEach(d *deployment) {
 	d.beginChange(httpApps, "deploy")
 	d.changeLogins()
-	for _, id := range []string{"http", "http-next", "httptunnel-" + d.pops[1].name, "httptunnel-" + d.pops[2].name} {
+	for _, id := range []string{"http", "http-next", "httplink-" + d.pops[1].name, "httplink-" + d.pops[2].name} {
 		d.run("backend", "drain", id, "--wait", "30s")
 		d.run("backend", "enable", id, "--wait", "30s")
 	}

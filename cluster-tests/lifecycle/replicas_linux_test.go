@@ -29,8 +29,8 @@ var privateApps = []struct {
 	name, host, port string
 	spread           bool
 }{
-	{"tunnel", privateAddrs[0], "3000", false},
-	{"httptunnel", privateName, "3001", true},
+	{"link", privateAddrs[0], "3000", false},
+	{"httplink", privateName, "3001", true},
 }
 
 func privateID(app string, p *pop) string { return app + "-" + p.name + "-private" }
@@ -118,7 +118,7 @@ func (d *deployment) waitForReplicas(regions ...*pop) {
 	}
 	for _, p := range regions {
 		for _, addr := range privateAddrs {
-			d.waitUntilUp(privateID("httptunnel", p) + "@" + addr)
+			d.waitUntilUp(privateID("httplink", p) + "@" + addr)
 		}
 	}
 }

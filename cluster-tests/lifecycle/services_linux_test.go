@@ -46,7 +46,7 @@ const (
 	filesName       = "files.example.com"
 	passthroughName = "pass.example.com"
 	httpName        = "app.example.com"
-	httpTunnelName  = "far.example.com"
+	httpLinkName    = "far.example.com"
 	websiteName     = "site.example.com"
 )
 
@@ -55,10 +55,10 @@ var services = []service{
 	{name: "passthrough", port: "443", serverName: passthroughName, flags: []string{"--mode", "tls-passthrough"}},
 	{name: "ordered", port: "443", serverName: orderedName, flags: []string{"--mode", "tls-terminate", "--cert", "acme"}},
 	{name: "files", port: "443", serverName: filesName, flags: []string{"--mode", "tls-terminate"}},
-	{name: "tunnel", port: "6379", backends: besidePOPs},
+	{name: "link", port: "6379", backends: besidePOPs},
 	{name: "port80", port: "80", backends: builtIn, request: requestRedirect},
 	{name: "http", port: "443", serverName: httpName, http: true, flags: []string{"--http", "--cert", "acme"}},
-	{name: "httptunnel", port: "443", serverName: httpTunnelName, http: true, flags: []string{"--http"}, backends: besidePOPs},
+	{name: "httplink", port: "443", serverName: httpLinkName, http: true, flags: []string{"--http"}, backends: besidePOPs},
 	{name: "website", port: "443", serverName: websiteName, http: true, flags: []string{"--website"}, backends: besidePOPs},
 }
 

@@ -139,7 +139,7 @@ func TestFailuresAreJudgedByTimePlaceAndSymptom(t *testing.T) {
 	}{
 		{"refused while it restarts", 11, 12, "us", "ordered", refused, true},
 		{"a cut that is noticed later", 19, 25, "us", "tcp", cut, true},
-		{"a tunnel to it is cut", 11, 12, "sa", "tunnel", cut, true},
+		{"a link to it is cut", 11, 12, "sa", "link", cut, true},
 		{"before the event", 8, 9, "us", "ordered", refused, false},
 		{"after the event", 21, 22, "us", "ordered", refused, false},
 		{"at another POP", 11, 12, "sa", "ordered", refused, false},

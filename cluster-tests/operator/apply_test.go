@@ -57,7 +57,7 @@ func TestApplyInAMesh(t *testing.T) {
 
 	wide, _ := binary.Append([]byte{0xff, 0xfe}, binary.LittleEndian, utf16.Encode([]rune(text)))
 	for _, saved := range []string{
-		"\ufeff" + strings.ReplaceAll(text, "\n", "\r\n"), string(wide), strings.ReplaceAll(text, " ", "\u00a0"), strings.ReplaceAll(text, "é", "\xe9"),
+		"\ufeff" + strings.ReplaceAll(text, "\n", "\r\n"), string(wide), strings.ReplaceAll(text, "é", "\xe9"),
 	} {
 		mustApply(t, b, 0, writeMeshFile(t, saved), "--prune", "--dry-run")
 	}

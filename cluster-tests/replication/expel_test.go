@@ -116,7 +116,7 @@ func TestExpel(t *testing.T) {
 	addAppAt(t, staying[1], m.POPs...)
 	harness.WaitForResult(t, "SELECT count(*) FROM wg_pops", "4", m.POPs...)
 	thief.MustRun(t, "keys", "add", harness.NewKey())
-	tunnelled := thief.ConnectToBackend(t, "")
+	linked := thief.ConnectToBackend(t, "")
 	stop := keepClientsComing(t, staying...)
 
 	done := mustExpel(t, staying[0], thief.Node)
@@ -134,11 +134,11 @@ func TestExpel(t *testing.T) {
 			})
 		}
 	}
-	if err := tunnelled.Echo("still there?"); err == nil {
-		t.Error("the expelled POP's tunnel is still open")
+	if err := linked.Echo("still there?"); err == nil {
+		t.Error("the expelled POP's link is still open")
 	}
 	if err := thief.CheckBackend("", "app"); err == nil {
-		t.Error("the expelled POP gets a new tunnel")
+		t.Error("the expelled POP gets a new link")
 	}
 	checkShutOut(t, done, thief, staying...)
 	if again := mustExpel(t, staying[0], thief.Node); again.KeyID == done.KeyID {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/human"
@@ -67,5 +68,6 @@ func readPEM(name string) (string, error) {
 	if _, err := x509.ParseCertificate(data); err == nil {
 		data = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: data})
 	}
-	return human.CleanSecret(string(data)), err
+	// Package pem would skip a block after a byte order mark, as in two files that were joined.
+	return strings.TrimSpace(strings.ReplaceAll(human.DecodeFile(string(data)), "\ufeff", "")), err
 }

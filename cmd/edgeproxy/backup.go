@@ -9,9 +9,9 @@ import (
 	"os"
 	"path/filepath"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/disk"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/node"
 	"github.com/spf13/cobra"
 )
@@ -39,7 +39,7 @@ If FILE is -, the copy goes to the standard output.` + targetHelp,
 			if err := writeNewFile(args[0], func(to *os.File) error { return t.writeBackup(cmd, to) }); err != nil {
 				return err
 			}
-			return c.printLines([]string{"backup written to " + args[0] + "; to restore it: edgeproxy restore " + human.ShellQuote(args[0])})
+			return c.printLines([]string{"backup written to " + args[0] + "; to restore it: edgeproxy restore " + shellescape.Quote(args[0])})
 		},
 	}
 	t.addAPIFlags(cmd.Flags(), "db_path")

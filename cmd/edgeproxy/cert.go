@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/internal/loops"
@@ -196,7 +197,7 @@ with --previous.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r.Name = args[0]
 			if !yes {
-				return usagef("a revocation cannot be undone: add --yes to revoke the certificates of %s", human.ShellQuote(r.Name))
+				return usagef("a revocation cannot be undone: add --yes to revoke the certificates of %s", shellescape.Quote(r.Name))
 			}
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				revoked, err := pop.RevokeCertificates(ctx, r)

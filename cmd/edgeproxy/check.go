@@ -14,12 +14,12 @@ import (
 	"syscall"
 	"time"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/setup"
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/geo/mmdb"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/node"
 	"github.com/spf13/cobra"
 )
@@ -52,7 +52,7 @@ The exit code is 2 if there is a problem. Warnings do not count.`,
 				return nil
 			}
 			return usagef("unexpected argument %q\nto check a mesh file: edgeproxy apply --dry-run %s\n"+
-				"to check a POP's settings: edgeproxy check --config %[2]s", args[0], human.ShellQuote(args[0]))
+				"to check a POP's settings: edgeproxy check --config %[2]s", args[0], shellescape.Quote(args[0]))
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error { return check(c, cmd) },
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/internal/human"
+	"al.essio.dev/pkg/shellescape"
 	"github.com/spf13/cobra"
 )
 
@@ -103,7 +103,7 @@ func (s *shellWriter) format(l typedCommand) string {
 		case l.mayBeSecret(i) || printable(w.value) != w.value:
 			text += s.hide(w)
 		default:
-			text += human.ShellQuote(w.value)
+			text += shellescape.Quote(w.value)
 		}
 	}
 	return text

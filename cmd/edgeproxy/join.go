@@ -8,9 +8,9 @@ import (
 	"regexp"
 	"strings"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/setup"
 	"github.com/edgeproxy/edgeproxy/config"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/spf13/cobra"
 )
 
@@ -46,7 +46,7 @@ To join by a seed address instead, use "edgeproxy serve --join HOST:PORT".`,
 func (s *setupCommand) join(cmd *cobra.Command, args []string) error {
 	if isSeedAddress(args[0]) {
 		return usagef("%q is an address, but this command takes the token that \"edgeproxy init\" printed\n"+
-			"to join by a seed address, give the POP the mesh's cluster key, and run: edgeproxy serve --join %s", args[0], human.ShellQuote(args[0]))
+			"to join by a seed address, give the POP the mesh's cluster key, and run: edgeproxy serve --join %s", args[0], shellescape.Quote(args[0]))
 	}
 	text := strings.Join(args, "") // a line break in a pasted token makes two words of it
 	if path, isFile := strings.CutPrefix(text, "@"); isFile {

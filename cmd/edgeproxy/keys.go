@@ -141,8 +141,12 @@ func (t *target) addKey() *cobra.Command {
 				}
 				key = string(text)
 			}
+			key, err := human.ReadSecret(key)
+			if err != nil {
+				return usagef("the cluster key %v", err)
+			}
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
-				added, err := pop.AddKey(ctx, human.CleanSecret(key))
+				added, err := pop.AddKey(ctx, key)
 				if err != nil {
 					return err
 				}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/dustin/go-humanize"
 	"github.com/edgeproxy/edgeproxy/proxy/requestlog"
 )
 
@@ -17,7 +18,7 @@ func sumTable(by string, total int64) ([]column, func(requestlog.Sum) []cell) {
 		}
 	case "hour", "day":
 		return append(columns, column{"4xx", true}, column{"cached", true}, column{"sent", true}), func(s requestlog.Sum) []cell {
-			return append(sumCells(s), cell{text: formatCount(s.Classes[3])}, shareCell(s.CacheHits, s.Count), cell{text: formatBytes(s.BytesOut)})
+			return append(sumCells(s), cell{text: formatCount(s.Classes[3])}, shareCell(s.CacheHits, s.Count), cell{text: humanize.Bytes(uint64(s.BytesOut))})
 		}
 	case "country":
 		return append(columns[:2], column{"share", true}, column{name: "nearest pop"}, column{"distance", true}), func(s requestlog.Sum) []cell {
@@ -51,14 +52,4 @@ func distanceCell(s requestlog.Sum) cell {
 		return cell{}
 	}
 	return cell{text: fmt.Sprint(s.Distance, "km")}
-}
-
-func formatBytes(n int64) string {
-	text, size := fmt.Sprint(n, "B"), float64(n)
-	for _, unit := range []string{"kB", "MB", "GB", "TB"} {
-		if size /= 1000; size >= 1 {
-			text = fmt.Sprintf("%.1f%s", size, unit)
-		}
-	}
-	return text
 }

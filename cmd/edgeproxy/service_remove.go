@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/spf13/cobra"
@@ -51,7 +52,7 @@ func (t *target) removeApp(ctx context.Context, pop api.POP, app string) error {
 	printEffects()
 	for _, other := range deleted.Unserved {
 		t.cli.printEffect("note: app " + other + " stays, and no listener serves it; to remove it: edgeproxy service remove " +
-			human.ShellQuote(other) + " --with-backends")
+			shellescape.Quote(other) + " --with-backends")
 	}
 	if len(deleted.Backends) == 0 {
 		return t.printDone(app, "removed; it had no backends")

@@ -12,10 +12,10 @@ import (
 	"strings"
 	"time"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/setup"
 	"github.com/edgeproxy/edgeproxy/config"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/internal/loops"
 	"github.com/edgeproxy/edgeproxy/internal/netx"
 	"github.com/spf13/cobra"
@@ -206,7 +206,7 @@ func (s *setupCommand) start(ctx context.Context, m *setup.Machine, service bool
 	} else if s.file == setup.DefaultFile && setup.CheckService(ctx) == nil {
 		text += "Start the POP: sudo systemctl enable --now edgeproxy\n"
 	} else {
-		text += fmt.Sprintf("Start the POP: edgeproxy serve --config %s\n", human.ShellQuote(s.file))
+		text += fmt.Sprintf("Start the POP: edgeproxy serve --config %s\n", shellescape.Quote(s.file))
 	}
 	if s.forSite {
 		return s.cli.print(text)

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/dustin/go-humanize"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/node"
 	"github.com/spf13/cobra"
@@ -97,23 +98,10 @@ func (c *cli) printWGStatus(v api.WG, now time.Time) error {
 				loss.paint = yellow
 			}
 		}
-		rows[i] = []cell{{text: p.Name}, {text: p.Kind}, {text: p.Region}, {text: p.Endpoint}, handshake, {text: bytesText(p.Received)}, {text: bytesText(p.Sent)},
+		rows[i] = []cell{{text: p.Name}, {text: p.Kind}, {text: p.Region}, {text: p.Endpoint}, handshake, {text: humanize.IBytes(uint64(p.Received))}, {text: humanize.IBytes(uint64(p.Sent))},
 			loss, {text: formatMilliseconds(p.RTT)}, {text: p.PublicKey}, {text: strings.Join(p.AllowedIPs, ",")}}
 	}
 	return errors.Join(c.print("\n"), c.printTable(columns, rows))
-}
-
-// bytesText returns a number of bytes in the format of wg(8).
-func bytesText(n int64) string {
-	units := []string{"B", "KiB", "MiB", "GiB", "TiB"}
-	f, i := float64(n), 0
-	for f >= 1024 && i < len(units)-1 {
-		f, i = f/1024, i+1
-	}
-	if i == 0 {
-		return fmt.Sprintf("%d B", n)
-	}
-	return fmt.Sprintf("%.2f %s", f, units[i])
 }
 
 func (t *target) wgExport() *cobra.Command {

@@ -12,9 +12,9 @@ import (
 	"sync"
 	"time"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/gossip"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/internal/loops"
 	"github.com/rs/zerolog"
 )
@@ -127,7 +127,7 @@ func (k *Keys) Verify(h gossip.Hello) error {
 	}
 	if ok && first != key {
 		k.rejected[h.Node] = true
-		return fmt.Errorf("the POP name %s is bound to another key: an earlier POP used this name; if its machine was replaced or is gone for good, run on another POP: edgeproxy pop forget %s", h.Node, human.ShellQuote(h.Node))
+		return fmt.Errorf("the POP name %s is bound to another key: an earlier POP used this name; if its machine was replaced or is gone for good, run on another POP: edgeproxy pop forget %s", h.Node, shellescape.Quote(h.Node))
 	}
 	delete(k.rejected, h.Node)
 	if !ok {

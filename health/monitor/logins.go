@@ -24,7 +24,7 @@ const (
 // LoginRoute is a route with a login server.
 type LoginRoute struct {
 	Site, Host string
-	Place      httproute.Place
+	Place      httproute.Pattern
 	App, URI   string // of the login server
 }
 
@@ -87,7 +87,7 @@ func (l *LoginTrials) setRoutes(services []mesh.Service) {
 		for _, r := range site.Routes {
 			if server := r.OwnLoginServer(); server != nil {
 				host := cmp.Or(slices.Concat([]string{r.Host, site.Host()}, site.SNI)...)
-				key := LoginRoute{site.App, strings.Replace(host, "*", "edgeproxy-probe", 1), r.Place, server.App, server.URI}
+				key := LoginRoute{site.App, strings.Replace(host, "*", "edgeproxy-probe", 1), r.Pattern, server.App, server.URI}
 				next[key] = l.trials[key]
 			}
 		}

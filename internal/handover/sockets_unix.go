@@ -33,12 +33,12 @@ func closeOnExec(f *os.File) { syscall.CloseOnExec(int(f.Fd())) }
 
 // fromSystemd returns the sockets of systemd's socket activation, or nil if there are
 // none. A socket without FileDescriptorName= has the name of its unit.
-func fromSystemd() *Estate {
+func fromSystemd() *Inherited {
 	files := activation.Files(true)
 	if len(files) == 0 {
 		return nil
 	}
-	e := &Estate{}
+	e := &Inherited{}
 	for _, f := range files {
 		e.sockets = append(e.sockets, Socket{f.Name(), f})
 	}

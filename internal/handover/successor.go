@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// Heir is the new process, which is to replace this one.
-type Heir struct {
+// Successor is the new process, which is to replace this one.
+type Successor struct {
 	PID     int
 	process *os.Process
 	control *controlConn
@@ -23,7 +23,7 @@ type Heir struct {
 // Start starts the command and passes it copies of the sockets and the state, encoded
 // as JSON. The caller keeps its own sockets and closes them. Start sets the command's
 // ExtraFiles and adds Variable to its environment.
-func Start(cmd *exec.Cmd, sockets []Socket, state any) (*Heir, error) {
+func Start(cmd *exec.Cmd, sockets []Socket, state any) (*Successor, error) {
 	body, err := json.Marshal(state)
 	if err != nil {
 		return nil, err
@@ -38,7 +38,7 @@ func Start(cmd *exec.Cmd, sockets []Socket, state any) (*Heir, error) {
 		return nil, err
 	}
 	// Write the state first: if the new process exits early, a later write would fail.
-	if err := control.send(message{Will: body, ReadsFailed: true}); err != nil {
+	if err := control.send(message{State: body, ReadsFailed: true}); err != nil {
 		control.conn.Close()
 		return nil, fmt.Errorf("cannot send this POP's state to the new process: %w", err)
 	}
@@ -49,7 +49,7 @@ func Start(cmd *exec.Cmd, sockets []Socket, state any) (*Heir, error) {
 		cmd.ExtraFiles = append(cmd.ExtraFiles, s.File)
 	}
 	cmd.Env = append(cmd.Env, Variable+"="+strings.Join(names, ","))
-	h := &Heir{control: control, exited: make(chan struct{})}
+	h := &Successor{control: control, exited: make(chan struct{})}
 	if err := h.start(cmd); err != nil {
 		control.conn.Close()
 		return nil, fmt.Errorf("cannot start the new process %s: %w", cmd.Path, err)
@@ -58,7 +58,7 @@ func Start(cmd *exec.Cmd, sockets []Socket, state any) (*Heir, error) {
 }
 
 // start starts the command. Under systemd it becomes a child of systemd.
-func (h *Heir) start(cmd *exec.Cmd) error {
+func (h *Successor) start(cmd *exec.Cmd) error {
 	if os.Getenv("NOTIFY_SOCKET") == "" {
 		if err := cmd.Start(); err != nil {
 			return err
@@ -83,7 +83,7 @@ func (h *Heir) start(cmd *exec.Cmd) error {
 }
 
 // Ready waits until the new process has started successfully, and returns its version.
-func (h *Heir) Ready(ctx context.Context) (version string, err error) {
+func (h *Successor) Ready(ctx context.Context) (version string, err error) {
 	m, err := h.receive(ctx)
 	if err != nil {
 		return "", fmt.Errorf("the new process (pid %d) did not start: %w", h.PID, err)
@@ -92,11 +92,11 @@ func (h *Heir) Ready(ctx context.Context) (version string, err error) {
 }
 
 // Give tells the new process that this one has closed what only one process can have.
-func (h *Heir) Give() error { return h.control.send(message{Yours: true}) }
+func (h *Successor) Give() error { return h.control.send(message{Yours: true}) }
 
 // Serving waits until the new process serves. It returns the names of the sockets that
 // the new process does not serve.
-func (h *Heir) Serving(ctx context.Context) (unserved []string, err error) {
+func (h *Successor) Serving(ctx context.Context) (unserved []string, err error) {
 	m, err := h.receive(ctx)
 	if err == nil && !m.Serving {
 		err = fmt.Errorf("internal error: it sent the unexpected message %+v", m)
@@ -112,7 +112,7 @@ func (h *Heir) Serving(ctx context.Context) (unserved []string, err error) {
 const exitTimeout = 3 * time.Second
 
 // receive returns the next message. If the new process reports a failure, it waits for its exit and returns the cause.
-func (h *Heir) receive(ctx context.Context) (message, error) {
+func (h *Successor) receive(ctx context.Context) (message, error) {
 	m, err := h.control.receive(ctx)
 	if m.Failed == "" {
 		return m, err
@@ -125,7 +125,7 @@ func (h *Heir) receive(ctx context.Context) (message, error) {
 }
 
 // Kill ends the new process and returns when it has exited.
-func (h *Heir) Kill() {
+func (h *Successor) Kill() {
 	// Kill it before the connection closes: the new process would take over if it saw
 	// that. The error does not matter, because the process may have exited already.
 	_ = h.process.Kill()

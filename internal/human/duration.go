@@ -2,32 +2,20 @@ package human
 
 import (
 	"fmt"
-	"math"
-	"regexp"
 	"strconv"
+	"strings"
 	"time"
+
+	"github.com/xhit/go-str2duration/v2"
 )
 
-var withDays = regexp.MustCompile(`^([0-9.]+)d([0-9.].*)?$`)
+// ParseDuration is like time.ParseDuration, but also knows days of 24 hours, as in "90d", and weeks, as in "2w".
+func ParseDuration(text string) (time.Duration, error) { return str2duration.ParseDuration(text) }
 
-// ParseDuration is like time.ParseDuration, but the text can begin with a number of days, as in "90d". A day has 24 hours.
-func ParseDuration(text string) (time.Duration, error) {
-	parts := withDays.FindStringSubmatch(text)
-	if parts == nil {
-		return time.ParseDuration(text)
-	}
-	hours, daysErr := time.ParseDuration(parts[1] + "h")
-	rest, restErr := time.ParseDuration("0s" + parts[2])
-	if daysErr != nil || restErr != nil || hours > (math.MaxInt64-rest)/24 {
-		return 0, fmt.Errorf("invalid duration %q: use a number with a unit, such as 90s, 15m or 1d12h", text)
-	}
-	return 24*hours + rest, nil
-}
-
-// ParseDays is like ParseDuration, but returns false unless text is a duration with days.
+// ParseDays is like ParseDuration, but returns false unless text has days or weeks, and is not negative.
 func ParseDays(text string) (time.Duration, bool) {
 	d, err := ParseDuration(text)
-	return d, err == nil && withDays.MatchString(text)
+	return d, err == nil && d >= 0 && strings.ContainsAny(text, "dw")
 }
 
 // DurationFromUnits is the reverse of DurationInUnits. It uses the largest unit that leaves a whole number, up to hours.

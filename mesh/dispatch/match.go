@@ -47,7 +47,7 @@ func skippedRestriction(snap *mesh.Snapshot, via *mesh.Service, app string) Bloc
 			}
 			for _, r := range other.Site.Routes {
 				if r.Has(httproute.Closes) && other.overlaps(r) && !guardsAllOf(snap, via, other.Site, r) {
-					return Block{fmt.Sprintf("a rule of --match of %s would lead around the restriction of the route %s of %s", via.App, r.Place, name),
+					return Block{fmt.Sprintf("a rule of --match of %s would lead around the restriction of the route %s of %s", via.App, r.Pattern, name),
 						"let the rule name an app that no restricted route leads to"}
 				}
 			}
@@ -58,7 +58,7 @@ func skippedRestriction(snap *mesh.Snapshot, via *mesh.Service, app string) Bloc
 
 // overlaps reports whether a route of the site can apply to requests on the way.
 func (w Way) overlaps(r httproute.Route) bool {
-	a, b := httproute.Place{Path: r.Path}, httproute.Place{Path: cmp.Or(w.Route.Path, "/")} // in doubt, extensions overlap
+	a, b := httproute.Pattern{Path: r.Path}, httproute.Pattern{Path: cmp.Or(w.Route.Path, "/")} // in doubt, extensions overlap
 	sharesHost := r.HasHost(w.Route.Host) || w.Route.HasHost(r.Host)
 	return sharesHost && (a.Contains(b) || b.Contains(a))
 }
@@ -67,10 +67,10 @@ func (w Way) overlaps(r httproute.Route) bool {
 func guardsAllOf(snap *mesh.Snapshot, via, site *mesh.Service, r httproute.Route) bool {
 	hasOneEntrance := slices.Equal(snap.Sites[via.App], []string{site.App}) && (via.App == site.App || len(via.Listen) == 0)
 	weakens := func(other httproute.Route) bool {
-		mayReplaceLogin := other.Place != r.Place && other.Sets(httproute.LogsIn) && r.Has(httproute.LogsIn)
+		mayReplaceLogin := other.Pattern != r.Pattern && other.Sets(httproute.LogsIn) && r.Has(httproute.LogsIn)
 		return mayReplaceLogin || other.Opens()
 	}
-	return hasOneEntrance && r.Place == httproute.Place{Path: "/"} && !slices.ContainsFunc(site.Routes, weakens)
+	return hasOneEntrance && r.Pattern == httproute.Pattern{Path: "/"} && !slices.ContainsFunc(site.Routes, weakens)
 }
 
 // IsInMaintenanceFor reports whether the maintenance of an app keeps a client away that a rule sends there.

@@ -77,7 +77,7 @@ func Needed(snap *mesh.Snapshot, site *mesh.Service) []Way {
 	for _, r := range site.Routes {
 		if app := r.LoginApp(); app != "" {
 			w := ToLoginServer(snap, site, app)
-			w.Route = httproute.Route{Place: r.Place, Settings: map[string][]string{"to": {app}}}
+			w.Route = httproute.Route{Pattern: r.Pattern, Settings: map[string][]string{"to": {app}}}
 			all = append(all, w)
 		}
 	}
@@ -156,7 +156,7 @@ func (w Way) String() string {
 	if w.Route.Path == "" {
 		return "the service " + w.Site.App
 	}
-	return fmt.Sprintf("the route %s of %s", w.Route.Place, w.Site.App)
+	return fmt.Sprintf("the route %s of %s", w.Route.Pattern, w.Site.App)
 }
 
 // Open returns the names of the apps that are not blocked.

@@ -17,7 +17,7 @@ import (
 
 var errNotOneLine = errors.New("the value has a line break or another control character, or is not UTF-8")
 
-// Map has routes as JSON and YAML have them: the settings by name, for each place. A value is a string, a number, a
+// Map has routes as JSON and YAML have them: the settings by name, for each pattern. A value is a string, a number, a
 // boolean, or a list of strings.
 type Map = map[string]map[string]any
 
@@ -32,7 +32,7 @@ func (l List) Map() Map {
 		for name, list := range r.Settings {
 			values[name] = settingOf(name).shown(list)
 		}
-		all[r.Place.String()] = values
+		all[r.Pattern.String()] = values
 	}
 	return all
 }
@@ -52,8 +52,8 @@ func (s *Setting) shown(values []string) any {
 // FromMap is the reverse of List.Map.
 func FromMap(m Map) (List, error) {
 	var all []Route
-	for _, place := range slices.Sorted(maps.Keys(m)) {
-		r, err := New(place, m[place])
+	for _, pattern := range slices.Sorted(maps.Keys(m)) {
+		r, err := New(pattern, m[pattern])
 		if err != nil {
 			return nil, err
 		}
@@ -63,15 +63,15 @@ func FromMap(m Map) (List, error) {
 }
 
 // New returns a route with the values of a Map.
-func New(place string, values map[string]any) (Route, error) {
-	r, err := List(nil).changed(place, values)
+func New(pattern string, values map[string]any) (Route, error) {
+	r, err := List(nil).changed(pattern, values)
 	for _, name := range slices.Sorted(maps.Keys(values)) { // a template may have left the value empty
 		if err == nil && RoleOf(name) >= Selects && r.Value(settingOf(name).Name) == "" {
-			err = fmt.Errorf("route %s: %s is empty, so every client could come: give a value, or remove %[2]s", r.Place, name)
+			err = fmt.Errorf("route %s: %s is empty, so every client could come: give a value, or remove %[2]s", r.Pattern, name)
 		}
 	}
 	if err == nil && len(r.Settings) == 0 {
-		err = fmt.Errorf("route %s has no setting: give one of %s", r.Place, settingNames())
+		err = fmt.Errorf("route %s has no setting: give one of %s", r.Pattern, settingNames())
 	}
 	return r, err
 }
@@ -79,16 +79,16 @@ func New(place string, values map[string]any) (Route, error) {
 // Change returns the list with the settings of a Map. A route keeps those that the Map lacks. An empty value removes
 // a setting, and nil in the place of the settings removes the route.
 func (l List) Change(m Map) (List, error) {
-	for _, place := range slices.Sorted(maps.Keys(m)) {
-		r, err := l.changed(place, m[place])
+	for _, pattern := range slices.Sorted(maps.Keys(m)) {
+		r, err := l.changed(pattern, m[pattern])
 		switch {
 		case err != nil:
 			return nil, err
-		case m[place] == nil && len(r.Settings) == 0:
-			return nil, l.notFound(r.Place)
+		case m[pattern] == nil && len(r.Settings) == 0:
+			return nil, l.notFound(r.Pattern)
 		}
-		all := slices.DeleteFunc(slices.Clone(l), func(old Route) bool { return old.Place == r.Place })
-		if m[place] != nil && len(r.Settings) > 0 {
+		all := slices.DeleteFunc(slices.Clone(l), func(old Route) bool { return old.Pattern == r.Pattern })
+		if m[pattern] != nil && len(r.Settings) > 0 {
 			all = append(all, r)
 		}
 		if l, err = NewList(all); err != nil {
@@ -98,24 +98,24 @@ func (l List) Change(m Map) (List, error) {
 	return l, nil
 }
 
-// notFound returns the error for a place without a route.
-func (l List) notFound(p Place) error {
+// notFound returns the error for a pattern without a route.
+func (l List) notFound(p Pattern) error {
 	for _, r := range l {
 		switch isSamePath := r.Host == p.Host && slices.Equal(r.segments(), p.segments()); {
 		case !isSamePath:
 		case r.Endings == p.Endings && r.Exact != p.Exact:
 			remedy := map[bool]string{true: "add --exact", false: "leave out --exact"}[r.Exact]
-			return fmt.Errorf("there is no route %s, but there is %s: %s", p, r.Place, remedy)
+			return fmt.Errorf("there is no route %s, but there is %s: %s", p, r.Pattern, remedy)
 		case r.Endings != "" && r.coversEndings(p):
-			return fmt.Errorf("there is no route %s, but there is %s: name all its file extensions; to keep one of them, first give it its own route", p, r.Place)
+			return fmt.Errorf("there is no route %s, but there is %s: name all its file extensions; to keep one of them, first give it its own route", p, r.Pattern)
 		}
 	}
 	return fmt.Errorf(`there is no route %s: "edgeproxy route list" lists them`, p)
 }
 
-// changed returns the route of a place with further values.
-func (l List) changed(place string, values map[string]any) (Route, error) {
-	p, err := ParsePlace(place)
+// changed returns the route of a pattern with further values.
+func (l List) changed(pattern string, values map[string]any) (Route, error) {
+	p, err := ParsePattern(pattern)
 	if err != nil {
 		return Route{}, err
 	}
@@ -130,7 +130,7 @@ func (l List) changed(place string, values map[string]any) (Route, error) {
 		case err == nil && name == "exact":
 			var on bool
 			if on, err = isOn(texts); on && !p.Exact {
-				p, err = ParsePlace("=" + place) // it keeps a slash at the end
+				p, err = ParsePattern("=" + pattern) // it keeps a slash at the end
 			}
 		case err == nil && s == nil:
 			err = CheckName(name)

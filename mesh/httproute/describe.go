@@ -26,9 +26,9 @@ func (r Route) WithoutSecrets() Route {
 
 // ForPeople returns the routes of a Map without secrets. It checks no value, since the Map may lack them already.
 func ForPeople(m Map) (list List) {
-	for place, values := range m {
+	for pattern, values := range m {
 		r := Route{Settings: map[string][]string{}}
-		r.Place, _ = ParsePlace(place) // a POP has made the Map
+		r.Pattern, _ = ParsePattern(pattern) // a POP has made the Map
 		for name, value := range values {
 			if texts, _ := settingOf(name).textsOf(value); len(texts) > 0 && settingOf(name) != nil {
 				r.Settings[name] = texts
@@ -36,25 +36,25 @@ func ForPeople(m Map) (list List) {
 		}
 		list = append(list, r.WithoutSecrets())
 	}
-	slices.SortFunc(list, func(a, b Route) int { return a.compare(b.Place) })
+	slices.SortFunc(list, func(a, b Route) int { return a.compare(b.Pattern) })
 	return list
 }
 
 // Differences returns a line for each route that a change adds, changes or removes, without secrets.
 func Differences(before, after List) (lines []string) {
 	for _, old := range before {
-		if after.Find(old.Place).Settings == nil {
+		if after.Find(old.Pattern).Settings == nil {
 			lines = append(lines, "- "+old.WithoutSecrets().String())
 		}
 	}
 	for _, r := range after {
-		switch old := before.Find(r.Place); {
+		switch old := before.Find(r.Pattern); {
 		case old.Settings == nil:
 			lines = append(lines, "+ "+r.WithoutSecrets().String())
 		case old.WithoutSecrets().Words() != r.WithoutSecrets().Words():
 			lines = append(lines, "- "+old.WithoutSecrets().String(), "+ "+r.WithoutSecrets().String())
 		case old.Words() != r.Words():
-			lines = append(lines, fmt.Sprintf("~ %s has another password, or another value of a request header", r.Place))
+			lines = append(lines, fmt.Sprintf("~ %s has another password, or another value of a request header", r.Pattern))
 		}
 	}
 	return lines
@@ -64,23 +64,23 @@ func Differences(before, after List) (lines []string) {
 // of the app that get lost or stay as they are.
 func Replacements(before, after List) (sentences []string) {
 	for _, old := range before {
-		if was, is := old.action(), after.Find(old.Place).action(); was != "" && is != "" && was != is && old.Value(was) != Off {
-			sentences = append(sentences, fmt.Sprintf("route %s loses %s=%s, because %s replaces it", old.Place, was, old.Value(was), is))
+		if was, is := old.action(), after.Find(old.Pattern).action(); was != "" && is != "" && was != is && old.Value(was) != Off {
+			sentences = append(sentences, fmt.Sprintf("route %s loses %s=%s, because %s replaces it", old.Pattern, was, old.Value(was), is))
 		}
 	}
 	for _, r := range after {
-		sentences = append(sentences, lostHeaders(before.Find(r.Place), r)...)
-		if r.givesPagesLifetime() && !before.Find(r.Place).givesPagesLifetime() {
-			sentences = append(sentences, fmt.Sprintf("route %s gives HTML and JSON a lifetime only if a directory sends them; for an app, use a path", r.Place))
+		sentences = append(sentences, lostHeaders(before.Find(r.Pattern), r)...)
+		if r.givesPagesLifetime() && !before.Find(r.Pattern).givesPagesLifetime() {
+			sentences = append(sentences, fmt.Sprintf("route %s gives HTML and JSON a lifetime only if a directory sends them; for an app, use a path", r.Pattern))
 		}
 	}
 	return sentences
 }
 
-// LosesRoute reports whether a route serves the request, and after has no action at its place.
+// LosesRoute reports whether a route serves the request, and after has no action at its pattern.
 func (d *Decision) LosesRoute(after List) bool {
 	acting := actingRule(d.hits)
-	return acting != nil && after.Find(acting.Place).action() == ""
+	return acting != nil && after.Find(acting.Pattern).action() == ""
 }
 
 // Guard says which requests the routes keep away. The zero value keeps none away. Guards can be compared.

@@ -32,8 +32,8 @@ func cutEndings(path string) (dir, endings string, err error) {
 	return path[:start], strings.Join(all, ","), nil
 }
 
-// HasEnding reports whether a name has one of the place's endings, in any case.
-func (p Place) HasEnding(name string) bool {
+// HasEnding reports whether a name has one of the pattern's endings, in any case.
+func (p Pattern) HasEnding(name string) bool {
 	if p.Endings == "" || !strings.Contains(name, ".") {
 		return false
 	}
@@ -45,8 +45,8 @@ func (p Place) HasEnding(name string) bool {
 	return false
 }
 
-// EachEnding returns a place for each ending of p, or only p if it has none.
-func (p Place) EachEnding() (all []Place) {
+// EachEnding returns a pattern for each ending of p, or only p if it has none.
+func (p Pattern) EachEnding() (all []Pattern) {
 	for _, p.Endings = range strings.Split(p.Endings, ",") {
 		all = append(all, p)
 	}
@@ -54,8 +54,8 @@ func (p Place) EachEnding() (all []Place) {
 }
 
 // coversEndings reports whether p takes every name that q takes.
-func (p Place) coversEndings(q Place) bool {
-	return p.Endings == "" || !slices.ContainsFunc(q.EachEnding(), func(one Place) bool { return !p.HasEnding("." + one.Endings) })
+func (p Pattern) coversEndings(q Pattern) bool {
+	return p.Endings == "" || !slices.ContainsFunc(q.EachEnding(), func(one Pattern) bool { return !p.HasEnding("." + one.Endings) })
 }
 
 // checkEndings returns an error if a route has endings, and a setting that a visitor must not choose by an ending.
@@ -159,7 +159,7 @@ func (t *Table) matchImplied(host, file string, isFront bool, request *Decision)
 	return d
 }
 
-func (p Place) namesIndexScript() bool { return strings.HasSuffix(p.Path, "/"+indexScript) }
+func (p Pattern) namesIndexScript() bool { return strings.HasSuffix(p.Path, "/"+indexScript) }
 
 func (h hit) hasSameRule(other hit) bool { return h.rule == other.rule }
 

@@ -15,9 +15,9 @@ func TestChangesOfEndingsAndRewrites(t *testing.T) {
 		many = append(many, fmt.Sprint(i))
 	}
 	for _, c := range []struct {
-		before, place string
-		change        values
-		want          string // the routes, or a part of the error
+		before, pattern string
+		change          values
+		want            string // the routes, or a part of the error
 	}{
 		{"", "/a/*.JS,css,js", values{"status": 404}, "/a/*.css,js status=404"},
 		{"", "/*.{js,css}", values{"status": 404}, "separated by commas"},
@@ -44,9 +44,9 @@ func TestChangesOfEndingsAndRewrites(t *testing.T) {
 		{"/a allow=DE", "/a", values{"if_missing": ""}, "/a allow=DE"},
 	} {
 		before := mustParse(t, c.before)
-		after, err := before.Change(before.WithOwnApp("web", httproute.Map{c.place: c.change}))
+		after, err := before.Change(before.WithOwnApp("web", httproute.Map{c.pattern: c.change}))
 		if after.String() != c.want && !strings.Contains(fmt.Sprint(err), c.want) {
-			t.Errorf("%q with %s %v: %q, %v; want %q", c.before, c.place, c.change, after, err, c.want)
+			t.Errorf("%q with %s %v: %q, %v; want %q", c.before, c.pattern, c.change, after, err, c.want)
 		}
 	}
 }
@@ -55,7 +55,7 @@ func TestRewriteWinsAMerge(t *testing.T) {
 	items, _ := httproute.Split("/a to=a rewrite=/b\n/a to=a strip if_missing=c")
 	var order []httproute.Item
 	for _, setting := range []string{"to", "rewrite", "strip", "if_missing"} {
-		order = append(order, httproute.Item{Place: httproute.Place{Path: "/a"}, Setting: setting})
+		order = append(order, httproute.Item{Pattern: httproute.Pattern{Path: "/a"}, Setting: setting})
 	}
 	if text, notes := httproute.Join(order, items); text != "/a to=a rewrite=/b" || len(notes) != 2 {
 		t.Errorf("%q with the notes %q", text, notes)

@@ -65,8 +65,8 @@ func parseLoginServer(text string) (string, error) {
 		return "", fmt.Errorf("%.64q is not an app with a path, such as authelia/api/authz/forward-auth or oauth2-proxy/", text)
 	case !hasPath:
 		return "", fmt.Errorf("%.64q is not an app with a path: give %.65q, or a longer path such as Authelia's /api/authz/forward-auth", app, app+"/")
-	case len(rest) >= maxPlace:
-		return "", fmt.Errorf("the path has %d bytes, at most %d are allowed", len(rest)+1, maxPlace)
+	case len(rest) >= maxPattern:
+		return "", fmt.Errorf("the path has %d bytes, at most %d are allowed", len(rest)+1, maxPattern)
 	case strings.ContainsAny(rest, "{}$"):
 		return "", fmt.Errorf("%.64q has a placeholder: remove it, since the server gets the URL in X-Forwarded-Host and X-Forwarded-Uri", text)
 	case err != nil || !isVisibleASCII(text) || strings.Contains(rest, "#"):

@@ -49,7 +49,7 @@ func lostHeaders(old, now Route) (sentences []string) {
 		sets := func(text string) bool { return strings.HasPrefix(text, name+":") && headerOf(text).hasValue() }
 		isNew := func(text string) bool { return sets(text) && !slices.Contains(old.Settings["response_header"], text) }
 		if slices.ContainsFunc(now.Settings["response_header"], isNew) {
-			sentences = append(sentences, fmt.Sprintf("route %s replaces %s, so the app's own is lost; to keep it, write '+%[2]s: ...'", now.Place, name))
+			sentences = append(sentences, fmt.Sprintf("route %s replaces %s, so the app's own is lost; to keep it, write '+%[2]s: ...'", now.Pattern, name))
 		}
 	}
 	return sentences

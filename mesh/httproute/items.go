@@ -8,7 +8,7 @@ import (
 
 // Item is the smallest part of the routes that a command changes: a setting of a route, a user or a header.
 type Item struct {
-	Place   Place
+	Pattern Pattern
 	Setting string
 	Name    string // of the user or header; "" for the value Off, and for other settings
 }
@@ -17,7 +17,7 @@ type Item struct {
 func (item Item) Alternatives() (all []Item) {
 	for _, name := range actions {
 		if name != item.Setting && slices.Contains(actions, item.Setting) {
-			all = append(all, Item{item.Place, name, ""})
+			all = append(all, Item{item.Pattern, name, ""})
 		}
 	}
 	return all
@@ -56,11 +56,11 @@ func Split(text string) (items Items, ok bool) {
 func (items Items) add(r Route) {
 	for name, values := range r.Settings {
 		if settingOf(name).Kind != Named || values[0] == Off {
-			items[Item{r.Place, name, ""}] = strings.Join(values, "\n")
+			items[Item{r.Pattern, name, ""}] = strings.Join(values, "\n")
 			continue
 		}
 		for _, value := range values {
-			item := Item{r.Place, name, settingOf(name).nameOf(value)}
+			item := Item{r.Pattern, name, settingOf(name).nameOf(value)}
 			items[item] = strings.TrimPrefix(items[item]+"\n"+value, "\n")
 		}
 	}
@@ -71,19 +71,19 @@ func (items Items) add(r Route) {
 func Join(oldestFirst []Item, items Items) (text string, notes []string) {
 	var all []Route
 	for _, item := range oldestFirst {
-		i := slices.IndexFunc(all, func(r Route) bool { return r.Place == item.Place })
+		i := slices.IndexFunc(all, func(r Route) bool { return r.Pattern == item.Pattern })
 		if i < 0 {
-			i, all = len(all), append(all, Route{item.Place, map[string][]string{}})
+			i, all = len(all), append(all, Route{item.Pattern, map[string][]string{}})
 		}
 		if note := all[i].addItem(item, items[item]); note != "" {
-			notes = append(notes, fmt.Sprintf("route %s %s", item.Place, note))
+			notes = append(notes, fmt.Sprintf("route %s %s", item.Pattern, note))
 		}
 	}
 	for _, r := range all {
 		for _, s := range Settings {
 			if r.Value(s.Name) != "" && !s.hasMeaning(r) {
 				delete(r.Settings, s.Name)
-				notes = append(notes, fmt.Sprintf("route %s lost %s, which needs %s", r.Place, s.Name, s.needs))
+				notes = append(notes, fmt.Sprintf("route %s lost %s, which needs %s", r.Pattern, s.Name, s.needs))
 			}
 		}
 		notes = append(notes, r.preferRewrite()...)
@@ -131,7 +131,7 @@ func fit(oldestFirst []Route) (text string, notes []string) {
 		case r.Has(Limits) && !NewTable(kept).Match(r.Host, strings.TrimSuffix(r.Path, "/")+"/*").Ambiguous: // or it gets 400
 			return storable(List(oldestFirst).String()), nil
 		default:
-			notes = append(notes, fmt.Sprintf("route %s was dropped (%v)", r.Place, err))
+			notes = append(notes, fmt.Sprintf("route %s was dropped (%v)", r.Pattern, err))
 		}
 	}
 	return kept.String(), notes

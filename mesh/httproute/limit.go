@@ -20,7 +20,7 @@ func (r Route) Limit() (RateLimit, bool) {
 	if requests == 0 {
 		return RateLimit{}, false
 	}
-	return RateLimit{Route: r.Place.String(), Requests: requests, Period: period,
+	return RateLimit{Route: r.Pattern.String(), Requests: requests, Period: period,
 		Methods: strings.Join(r.Settings["methods"], ","), Ban: timeOf(r.Value("ban"))}, true
 }
 

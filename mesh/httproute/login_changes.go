@@ -25,19 +25,19 @@ func (d *Decision) WithdrawsLogin(old *Decision) bool {
 
 // WiderLogin returns the outer route whose login takes the place of one that old had, if it may admit other clients.
 // A route's own new login does not count, so users and authorities can be added.
-func (d *Decision) WiderLogin(old *Decision) (_ Place, found bool) {
+func (d *Decision) WiderLogin(old *Decision) (_ Pattern, found bool) {
 	for _, lost := range old.Logins {
 		i := slices.IndexFunc(d.Logins, lost.isSameKind)
 		if i < 0 || slices.ContainsFunc(d.Logins, lost.includes) {
 			continue
 		}
 		source := old.sourceOf(d.Logins[i])
-		isOuter := len(source.Path) < len(lost.from.Path) || source.Path == lost.from.Path && rank(source) < rank(lost.from.Place)
+		isOuter := len(source.Path) < len(lost.from.Path) || source.Path == lost.from.Path && rank(source) < rank(lost.from.Pattern)
 		if isOuter {
 			return source, true
 		}
 	}
-	return Place{}, false
+	return Pattern{}, false
 }
 
 // DroppedConditions returns the parameters such as allowed_groups that the URL of the same login server and path has lost.
@@ -66,22 +66,22 @@ func (d *Decision) loginURL() (string, url.Values) {
 }
 
 // sourceOf returns the place of a login. If its route now asks the same login server as before, but at the path of
-// another route of d, it returns that route's place: a group has been dropped.
-func (d *Decision) sourceOf(l Login) Place {
-	if server, ok := l.Proof.(*LoginServer); ok && d.routeAt(l.from.Place).LoginApp() == server.App {
+// another route of d, it returns that route's pattern: a group has been dropped.
+func (d *Decision) sourceOf(l Login) Pattern {
+	if server, ok := l.Proof.(*LoginServer); ok && d.routeAt(l.from.Pattern).LoginApp() == server.App {
 		for _, h := range d.hits {
 			if h.LoginURL() == l.from.LoginURL() {
-				return h.Place
+				return h.Pattern
 			}
 		}
 	}
-	return l.from.Place
+	return l.from.Pattern
 }
 
-// routeAt returns the matching route at a place, or one without settings.
-func (d *Decision) routeAt(place Place) Route {
+// routeAt returns the matching route at a pattern, or one without settings.
+func (d *Decision) routeAt(pattern Pattern) Route {
 	for _, r := range d.Routes() {
-		if r.Place == place {
+		if r.Pattern == pattern {
 			return r
 		}
 	}

@@ -63,7 +63,7 @@ func (l List) Leading() (all []Route) {
 // WithOwnApp returns changes of l in which each if_missing without an action has the site's own app as its to.
 func (l List) WithOwnApp(app string, changes Map) Map {
 	changes = maps.Clone(changes)
-	for place, values := range changes {
+	for pattern, values := range changes {
 		others := maps.Clone(values)
 		maps.DeleteFunc(others, func(name string, value any) bool {
 			texts, _ := settingOf(name).textsOf(value) // the change reports errors
@@ -73,9 +73,9 @@ func (l List) WithOwnApp(app string, changes Map) Map {
 			continue
 		}
 		delete(others, "strip") // it needs to as well
-		if r, err := l.changed(place, others); err == nil && cmp.Or(r.Value(r.action()), Off) == Off {
-			changes[place] = maps.Clone(values)
-			changes[place]["to"] = app
+		if r, err := l.changed(pattern, others); err == nil && cmp.Or(r.Value(r.action()), Off) == Off {
+			changes[pattern] = maps.Clone(values)
+			changes[pattern]["to"] = app
 		}
 	}
 	return changes

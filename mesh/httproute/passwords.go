@@ -59,10 +59,10 @@ func (d *Decision) Users() Users {
 
 // Realm returns the name under which browsers keep a password. It needs no escapes.
 func (l Login) Realm() string {
-	if l.from.Place == (Place{Path: "/"}) {
+	if l.from.Pattern == (Pattern{Path: "/"}) {
 		return "restricted" // browsers have stored passwords under this name
 	}
-	return "restricted " + l.from.Place.String()
+	return "restricted " + l.from.Pattern.String()
 }
 
 // HashesOf returns the hashes that a user has in any of the routes.

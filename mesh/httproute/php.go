@@ -91,10 +91,10 @@ func (l List) ClosedDirectories() (sentences []string) {
 		}
 		dir := strings.TrimSuffix(r.Path, indexScript)
 		with := table().Match(r.Host, dir)
-		without := decide(slices.DeleteFunc(with.hits, func(h hit) bool { return h.Place == r.Place }), dir)
+		without := decide(slices.DeleteFunc(with.hits, func(h hit) bool { return h.Pattern == r.Pattern }), dir)
 		if with.Status >= 400 && without.Status < 400 {
 			sentences = append(sentences, fmt.Sprintf("the status %d of route %s also closes %s; remove that route, or give =%s%[3]s the status too",
-				with.Status, r.Place, dir, r.Host))
+				with.Status, r.Pattern, dir, r.Host))
 		}
 	}
 	return sentences

@@ -173,19 +173,19 @@ func TestAnotherPathToAFileOnlyRestricts(t *testing.T) {
 		})
 	}
 	rapid.Check(t, func(t *rapid.T) {
-		route := func(place string) string {
-			users := rapid.SliceOfNDistinct(rapid.SampledFrom(logins), 0, 3, nameOf).Draw(t, place)
+		route := func(pattern string) string {
+			users := rapid.SliceOfNDistinct(rapid.SampledFrom(logins), 0, 3, nameOf).Draw(t, pattern)
 			if len(users) == 0 {
-				return place + " user=off"
+				return pattern + " user=off"
 			}
-			return place + " user=" + strings.Join(users, " user=")
+			return pattern + " user=" + strings.Join(users, " user=")
 		}
 		own := []string{route("/"), route("/a")}
 		for _, pair := range []string{"/a/b /a/b.sql", "=/a/b /a/b/", "/a/index.html /a/", "=/index.html /"} {
-			place, path, _ := strings.Cut(pair, " ")
-			file := []string{route(place)}
+			pattern, path, _ := strings.Cut(pair, " ")
+			file := []string{route(pattern)}
 			for _, login := range append(logins, "") {
-				want := admits(own, path, login) && admits(file, strings.TrimPrefix(place, "="), login)
+				want := admits(own, path, login) && admits(file, strings.TrimPrefix(pattern, "="), login)
 				if got := admits(slices.Concat(own, file), path, login); got != want {
 					t.Fatalf("with %q and %q, %s admits %q: %t", own, file, path, login, got)
 				}

@@ -14,8 +14,8 @@ func parseRewrite(text string) (string, error) {
 		return "", fmt.Errorf("%.64q must begin with / and have no query or placeholders, such as /api/v1; the POP adds the rest of the request's path", text)
 	}
 	escaped, err := escapePath(path)
-	if len(escaped) > maxPlace || strings.Contains(escaped, "$") {
-		err = fmt.Errorf("it has a $, or is longer than %d bytes", maxPlace)
+	if len(escaped) > maxPattern || strings.Contains(escaped, "$") {
+		err = fmt.Errorf("it has a $, or is longer than %d bytes", maxPattern)
 	}
 	if err != nil {
 		return "", fmt.Errorf("%.64q is not a valid path: %w", text, err)
@@ -47,7 +47,7 @@ func (r Route) preferRewrite() (notes []string) {
 	for _, name := range []string{"strip", "if_missing"} {
 		if r.Value("rewrite") != "" && r.Value(name) != "" {
 			delete(r.Settings, name)
-			notes = append(notes, fmt.Sprintf("route %s has rewrite, not %s", r.Place, name))
+			notes = append(notes, fmt.Sprintf("route %s has rewrite, not %s", r.Pattern, name))
 		}
 	}
 	return notes

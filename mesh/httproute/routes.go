@@ -4,9 +4,9 @@
 //	list, err = list.Change(httproute.Map{"/admin": {"allow": "DE"}})       // the form in JSON and YAML
 //	decision := httproute.NewTable(list).Match("www.example.com", "/api/users")
 //
-// A route is a place with settings (settings.go). For each setting, the matching route with the longest path
+// A route is a pattern with settings (settings.go). For each setting, the matching route with the longest path
 // decides, so the order of routes never matters (table.go). A path is never cleaned. It is refused if an app
-// can read it as one with further restrictions (readings.go). A place can also name the endings of files (endings.go).
+// can read it as one with further restrictions (readings.go). A pattern can also name the endings of files (endings.go).
 // Each setting has a role, which classifies its effect on access (guards.go).
 //
 // The package does no I/O. Its errors never quote a hash or the value of a header, since every token may read them.
@@ -27,9 +27,9 @@ const (
 	MaxBytes  = 24 << 10 // a replicated row has at most 32 KiB
 )
 
-// Route is a place with its settings.
+// Route is a pattern with its settings.
 type Route struct {
-	Place
+	Pattern
 	Settings map[string][]string // by name; valid, and in their usual spelling; a switch has the value "on"
 }
 
@@ -79,9 +79,9 @@ func (r Route) Words() string {
 	return strings.Join(words, " ")
 }
 
-func (r Route) String() string { return r.Place.String() + " " + r.Words() }
+func (r Route) String() string { return r.Pattern.String() + " " + r.Words() }
 
-// List has the routes of a service, sorted by place. It is never changed.
+// List has the routes of a service, sorted by pattern. It is never changed.
 type List []Route
 
 // String returns the form that Parse reads.
@@ -93,12 +93,12 @@ func (l List) String() string {
 	return strings.Join(lines, "\n")
 }
 
-// Find returns the route of a place, or one without settings.
-func (l List) Find(place Place) Route {
-	if i, ok := slices.BinarySearchFunc(l, place, func(r Route, p Place) int { return r.compare(p) }); ok {
+// Find returns the route of a pattern, or one without settings.
+func (l List) Find(pattern Pattern) Route {
+	if i, ok := slices.BinarySearchFunc(l, pattern, func(r Route, p Pattern) int { return r.compare(p) }); ok {
 		return l[i]
 	}
-	return Route{Place: place}
+	return Route{Pattern: pattern}
 }
 
 // Targets returns the apps that the routes send requests to, also login servers, sorted.
@@ -125,12 +125,12 @@ func Parse(text string) (list List, err error) {
 		if line = strings.TrimSpace(line); line == "" {
 			continue
 		}
-		place, rest, _ := strings.Cut(line, " ")
+		pattern, rest, _ := strings.Cut(line, " ")
 		values, err := parseWords(rest)
 		if err != nil {
-			return nil, fmt.Errorf("route %.64q: %w", place, err)
+			return nil, fmt.Errorf("route %.64q: %w", pattern, err)
 		}
-		r, err := New(place, values)
+		r, err := New(pattern, values)
 		if err != nil {
 			return nil, err
 		}
@@ -168,7 +168,7 @@ var errTooLong = fmt.Errorf("the routes of a service may have at most %d KB in a
 
 // NewList sorts routes, and checks that they fit together.
 func NewList(all []Route) (List, error) {
-	list := List(slices.SortedFunc(slices.Values(all), func(a, b Route) int { return a.compare(b.Place) }))
+	list := List(slices.SortedFunc(slices.Values(all), func(a, b Route) int { return a.compare(b.Pattern) }))
 	switch {
 	case len(list) > MaxRoutes:
 		return nil, fmt.Errorf("the service has %d routes, at most %d are allowed", len(list), MaxRoutes)
@@ -177,8 +177,8 @@ func NewList(all []Route) (List, error) {
 	}
 	spellings := map[string]string{}
 	for i, r := range list {
-		if i > 0 && r.Place == list[i-1].Place {
-			return nil, fmt.Errorf("route %s appears twice: join the two", r.Place)
+		if i > 0 && r.Pattern == list[i-1].Pattern {
+			return nil, fmt.Errorf("route %s appears twice: join the two", r.Pattern)
 		}
 		var plain, loose string
 		for _, segment := range r.segments() {

@@ -52,11 +52,11 @@ func NewTable(list List) *Table {
 
 // compareRules orders the routes of one path. Of two lists of endings the shorter decides, and then the first in the alphabet.
 func compareRules(a, b *rule) int {
-	return cmp.Or(rank(a.Place)-rank(b.Place), strings.Count(b.Endings, ",")-strings.Count(a.Endings, ","), cmp.Compare(b.Endings, a.Endings))
+	return cmp.Or(rank(a.Pattern)-rank(b.Pattern), strings.Count(b.Endings, ",")-strings.Count(a.Endings, ","), cmp.Compare(b.Endings, a.Endings))
 }
 
-// rank orders the places with one path: an exact one decides, then one with endings, and then a host before a wildcard before none.
-func rank(p Place) (n int) {
+// rank orders the patterns with one path: an exact one decides, then one with endings, and then a host before a wildcard before none.
+func rank(p Pattern) (n int) {
 	if p.Exact {
 		n = 6
 	} else if p.Endings != "" {
@@ -163,7 +163,7 @@ func (t *Table) find(hits []hit, host string, rest []string, loose bool) []hit {
 			below = n.loose
 		}
 		isLast := isEnd(rest[1:]) || isScript(next)
-		for i := 1; isLast && i < min(len(next), maxPlace); i++ {
+		for i := 1; isLast && i < min(len(next), maxPattern); i++ {
 			if next[i] == '.' && below[next[:i]] != nil {
 				hits = below[next[:i]].addHits(hits, host, nil, true)
 			}

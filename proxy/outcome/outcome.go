@@ -8,7 +8,7 @@
 // A scanner can provoke most failures. These count only if a known client has them, or several strangers
 // (counter.go). A wait is a failure only if it is much longer than usual (waits.go), and a short TCP connection only
 // if it is shorter than usual (refusals.go). The clients of each backend and of each lost host name are followed too
-// (streak.go, names.go). A web site is also compared with its own past, part by part (site.go, place.go).
+// (streak.go, names.go). A web site is also compared with its own past, part by part (site.go, part.go).
 // Package node/internal/status/failures turns all this into warnings.
 package outcome
 

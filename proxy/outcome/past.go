@@ -13,33 +13,33 @@ import (
 
 // past is the saved state of a site. Later versions read it, so fields keep their names and types.
 type past struct {
-	Paths    pathSet // that were served
-	Places   map[Place]*place
-	Accepted bool            // the pasts of other POPs no longer apply
-	Homes    map[string]Home // by app; may be nil
+	Paths    pathSet             // that were served
+	Places   map[Part]*partScore // the file .visits has this name
+	Accepted bool                // the pasts of other POPs no longer apply
+	Homes    map[string]Home     // by app; may be nil
 }
 
-func newPast() *past { return &past{Places: map[Place]*place{{}: {}}} }
+func newPast() *past { return &past{Places: map[Part]*partScore{{}: {}}} }
 
-func (p *past) site() *place { return p.Places[Place{}] }
+func (p *past) site() *partScore { return p.Places[Part{}] }
 
-// place returns a place, or nil. If add is true, it adds a missing one if there is room.
-func (p *past) place(key Place, add bool) *place {
+// score returns the score of a part, or nil. If add is true, it adds a missing one if there is room.
+func (p *past) score(key Part, add bool) *partScore {
 	found := p.Places[key]
-	if found == nil && add && len(p.Places) < maxPlaces && len(key.Name) < maxNameBytes {
-		found = new(place)
-		p.Places[Place{strings.Clone(key.Name), key.Writes, key.TLS}] = found
+	if found == nil && add && len(p.Places) < maxParts && len(key.Name) < maxNameBytes {
+		found = new(partScore)
+		p.Places[Part{strings.Clone(key.Name), key.Writes, key.TLS}] = found
 	}
 	return found
 }
 
-// prune drops the places with the fewest clients, if there is no room for another.
+// prune drops the parts with the fewest clients, if there is no room for another.
 func (p *past) prune() {
-	if len(p.Places) < maxPlaces {
+	if len(p.Places) < maxParts {
 		return
 	}
-	keys := slices.DeleteFunc(slices.Collect(maps.Keys(p.Places)), func(k Place) bool { return k.Name == "" || p.Places[k].Run.Warns })
-	slices.SortFunc(keys, func(k, l Place) int {
+	keys := slices.DeleteFunc(slices.Collect(maps.Keys(p.Places)), func(k Part) bool { return k.Name == "" || p.Places[k].Run.Warns })
+	slices.SortFunc(keys, func(k, l Part) int {
 		a, b := p.Places[k], p.Places[l]
 		return cmp.Or(cmp.Compare(a.All, b.All), cmp.Compare(a.LastServed, b.LastServed), cmp.Compare(k.Name, l.Name))
 	})
@@ -85,7 +85,7 @@ func (s *Site) Borrow(data []byte) {
 		}
 	}
 	for key, remote := range peer.Places {
-		if p := s.past.place(key, remote.LastServed != 0); p != nil && p.LastServed == 0 && remote.LastServed != 0 {
+		if p := s.past.score(key, remote.LastServed != 0); p != nil && p.LastServed == 0 && remote.LastServed != 0 {
 			p.Refused, p.All, p.Borrowed = remote.Refused, remote.All, true
 		}
 	}
@@ -96,7 +96,7 @@ func decodePast(data []byte) *past {
 	if end < 0 || crc32.ChecksumIEEE(data[:end]) != binary.BigEndian.Uint32(data[end:]) {
 		return nil
 	}
-	if gob.NewDecoder(bytes.NewReader(data)).Decode(p) != nil || len(p.Places) > maxPlaces {
+	if gob.NewDecoder(bytes.NewReader(data)).Decode(p) != nil || len(p.Places) > maxParts {
 		return nil
 	}
 	return p

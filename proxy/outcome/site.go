@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	maxPlaces    = 128 // of a site
+	maxParts     = 128 // of a site
 	sparePlaces  = 16  // of these are freed each second, so that invented paths cannot keep a real one out
 	minUnserved  = 20  // logins and handshakes that fail, from which a site without a good answer is named
 	maxNameBytes = 256 // of a path or a host
@@ -17,15 +17,15 @@ const (
 	notModified, needsLogin, notFound = 304, 401, 404
 )
 
-// Place is a part of a site. The zero value is the whole site.
-type Place struct {
+// Part is a part of a site. The zero value is the whole site.
+type Part struct {
 	Name   string // a host, the start of a path, or ""
 	Writes bool   // the method is none of GET, HEAD and OPTIONS
 	TLS    bool   // the handshakes for a host, not its requests
 }
 
 // IsPath reports whether the name is the start of a path.
-func (p Place) IsPath() bool { return strings.HasPrefix(p.Name, "/") }
+func (p Part) IsPath() bool { return strings.HasPrefix(p.Name, "/") }
 
 // Site finds out where the visitors of a web site fare clearly worse than they did. The zero value is ready, and
 // it is safe for concurrent use. See docs/internals/warnings.md for the rule.
@@ -38,7 +38,7 @@ type Site struct {
 	assets         missingAssets
 }
 
-// Add counts a visit. It allocates only for a new place. It never waits: a busy site is judged by a sample.
+// Add counts a visit. It allocates only for a new part. It never waits: a busy site is judged by a sample.
 func (s *Site) Add(v *Visit) {
 	b, hash := ballot{Symptom: v.Symptom, Grade: v.Grade, client: v.clientID()}, v.pathHash()
 	if !s.mu.TryLock() {
@@ -61,7 +61,7 @@ func (s *Site) Add(v *Visit) {
 			s.past.addFailure(v, b.known)
 		}
 	case v.Outcome == Handshake:
-		if p := s.past.place(Place{Name: v.Host, TLS: true}, v.Grade == Good); p != nil {
+		if p := s.past.score(Part{Name: v.Host, TLS: true}, v.Grade == Good); p != nil {
 			p.vote(&b, site, s.now)
 		} else {
 			s.misses++
@@ -80,12 +80,12 @@ func (s *Site) HasServed(v *Visit) bool {
 	return s.past != nil && s.past.Paths.touch(v.pathHash(), false)
 }
 
-func (s *Site) addRequestLocked(v *Visit, b *ballot, site *place) {
-	find := func(wanted bool, name string, writes bool) *place {
+func (s *Site) addRequestLocked(v *Visit, b *ballot, site *partScore) {
+	find := func(wanted bool, name string, writes bool) *partScore {
 		if !wanted {
 			return nil
 		}
-		return s.past.place(Place{Name: name, Writes: writes}, v.Grade == Good)
+		return s.past.score(Part{Name: name, Writes: writes}, v.Grade == Good)
 	}
 	first, both := segments(v.Path)
 	writes := v.Method != "GET" && v.Method != "HEAD" && v.Method != "OPTIONS"
@@ -103,7 +103,7 @@ func (s *Site) addRequestLocked(v *Visit, b *ballot, site *place) {
 		return
 	}
 	page := find(both != "" && v.Status != notFound, both, writes) // single pages come and go
-	for _, p := range [...]*place{site, find(v.Host != "", v.Host, false), find(writes, "", true), segment, page} {
+	for _, p := range [...]*partScore{site, find(v.Host != "", v.Host, false), find(writes, "", true), segment, page} {
 		if p != nil {
 			p.vote(b, site, s.now)
 		}
@@ -111,7 +111,7 @@ func (s *Site) addRequestLocked(v *Visit, b *ballot, site *place) {
 }
 
 // countsOnNewPath reports whether a failure counts although its path was never served. Scanners cause most of these.
-func (b *ballot) countsOnNewPath(site, segment *place, name string) bool {
+func (b *ballot) countsOnNewPath(site, segment *partScore, name string) bool {
 	if b.Grade == Broken && (!site.exists() || segment.exists() && name != otherPaths) {
 		return true
 	}
@@ -122,14 +122,14 @@ func (b *ballot) countsOnNewPath(site, segment *place, name string) bool {
 }
 
 // isGoneLocked reports whether a path has answered 404 for a day, while the site serves.
-func (s *Site) isGoneLocked(name string, p *place) bool {
+func (s *Site) isGoneLocked(name string, p *partScore) bool {
 	return p != nil && p.Run.Warns && p.Run.Symptom.Status == notFound && len(name) > 1 && name[0] == '/' &&
 		s.now-p.Run.Since > day && s.past.site().LastServed > p.Run.Since+day/2
 }
 
-// Outage is a place whose visitors fare clearly worse than they did.
+// Outage is a part whose visitors fare clearly worse than they did.
 type Outage struct {
-	Place
+	Part
 	Symptom
 	Since, Last    time.Time // of the first and the last failure
 	Served, Failed uint64    // requests since then
@@ -173,7 +173,7 @@ func (s *Site) Judge(at time.Time) Verdict {
 	return v
 }
 
-// fit is highest for the place with most of the failures and fewest other requests. Of similar ones, a path
+// fit is highest for the part with most of the failures and fewest other requests. Of similar ones, a path
 // says most, and a host least, because it may be the only one.
 func (o Outage) fit() float64 {
 	fit := float64(o.Failed) * float64(o.Failed) / float64(o.Failed+o.Served+1)
@@ -194,7 +194,7 @@ func (s *Site) Accept() {
 	}
 	s.past.Paths, s.past.Homes, s.past.Accepted = pathSet{}, nil, true
 	for key, p := range s.past.Places {
-		if p.Run.Warns && key != (Place{}) {
+		if p.Run.Warns && key != (Part{}) {
 			p.LastServed = 0
 		}
 		p.Refused, p.All, p.Borrowed = 0, 0, false

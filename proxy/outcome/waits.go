@@ -102,7 +102,7 @@ func (h *kindHistory) learn(w Wait) {
 	}
 }
 
-func (h *history) place(k Kind) *kindHistory { return &h.kinds[uint32(k)*0x9e3779b1>>24] }
+func (h *history) score(k Kind) *kindHistory { return &h.kinds[uint32(k)*0x9e3779b1>>24] }
 
 func (c *Counter) ensureHistory() *history {
 	if c.history.Load() == nil {
@@ -113,8 +113,8 @@ func (c *Counter) ensureHistory() *history {
 
 // find returns the history of a kind, or nil if the app has not answered it.
 func (c *Counter) find(k Kind) *kindHistory {
-	if h := c.history.Load(); h != nil && k != 0 && h.place(k).kind.Load() == uint32(k) {
-		return h.place(k)
+	if h := c.history.Load(); h != nil && k != 0 && h.score(k).kind.Load() == uint32(k) {
+		return h.score(k)
 	}
 	return nil
 }
@@ -157,7 +157,7 @@ type Wait struct {
 
 // Answered learns from a wait that has ended with an answer.
 func (c *Counter) Answered(w Wait) {
-	h := c.ensureHistory().place(w.Kind)
+	h := c.ensureHistory().score(w.Kind)
 	if h.kind.Load() != uint32(w.Kind) {
 		h.kind.Store(uint32(w.Kind))
 		h.longest.Store(0)

@@ -3,9 +3,9 @@ package admin
 import (
 	"fmt"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/schema"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/warnings"
@@ -63,7 +63,7 @@ func (a *Admin) noRowError(id string) error {
 	}
 	const text = "%w: %s is a replica, and has no row of its own; to change all replicas, name the backend %s\n" +
 		"to take this one out: %s\nto put it back: edgeproxy backend remove %s"
-	return fmt.Errorf(text, api.ErrConflict, id, b.Row, warnings.TakeOutCommand(b), human.ShellQuote(id))
+	return fmt.Errorf(text, api.ErrConflict, id, b.Row, warnings.TakeOutCommand(b), shellescape.Quote(id))
 }
 
 // addAddressAdvice says if the backend seems to need --pop with a region, or --spread.

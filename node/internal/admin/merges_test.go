@@ -168,7 +168,7 @@ func newAtDefault(now *view, earlier ...*view) (faults []string) {
 func (m merge) lostHeaders() (faults []string) {
 	for _, r := range m.result.Service("web").Routes {
 		if r.LoginApp() != "" && r.Value("copy_headers") == "" {
-			faults = append(faults, fmt.Sprintf("route %s has lost copy_headers", r.Place))
+			faults = append(faults, fmt.Sprintf("route %s has lost copy_headers", r.Pattern))
 		}
 	}
 	return faults

@@ -4,8 +4,8 @@ import (
 	"cmp"
 	"context"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/files"
 )
@@ -51,7 +51,7 @@ func (a *Admin) addPHPSurvey(ctx context.Context, v *api.Backend) {
 	case !ok, !b.RunsPHP(), a.cfg.Files == nil:
 	case b.Through != "":
 		v.Notes = append(v.Notes, "to check its links and .htaccess files, run at POP "+b.At+
-			": edgeproxy backend set "+human.ShellQuote(b.ID)+" --php "+human.ShellQuote(b.PHP))
+			": edgeproxy backend set "+shellescape.Quote(b.ID)+" --php "+shellescape.Quote(b.PHP))
 	default:
 		warnings, notes := a.cfg.Files.SurveyPHP(ctx, b)
 		v.Warnings, v.Notes = append(v.Warnings, warnings...), append(v.Notes, notes...)

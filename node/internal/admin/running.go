@@ -40,7 +40,7 @@ type Parts struct {
 	Confirmer *datalayer.Confirmer
 	Tokens    *Tokens
 	Overlay   *overlay.Overlay
-	Links     *links.Tunnels
+	Links     *links.Links
 
 	Listeners    *listeners.Listeners
 	Certificates *certs.Certificates

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -61,7 +62,7 @@ func Warnings(list []api.Certificate, now time.Time) (all []api.Warning) {
 		}
 		if !c.NextOrder.IsZero() {
 			w.Text += "; next try at " + human.Time(c.NextOrder) + ", or now with"
-			w.Command = "edgeproxy cert renew " + human.ShellQuote(c.App)
+			w.Command = "edgeproxy cert renew " + shellescape.Quote(c.App)
 		}
 		all = append(all, w)
 	}

@@ -25,10 +25,10 @@ func (d *Database) Send(peer, key string, body []byte) {
 	}
 }
 
-// OpenTunnel opens a connection to another POP for clients of this one.
-func (d *Database) OpenTunnel(ctx context.Context, pop string) (net.Conn, error) {
+// OpenLink opens a connection to another POP for clients of this one.
+func (d *Database) OpenLink(ctx context.Context, pop string) (net.Conn, error) {
 	if r := d.Replication(); r != nil {
-		return r.OpenTunnel(ctx, pop)
+		return r.OpenLink(ctx, pop)
 	}
 	return nil, errors.New("this POP is not part of the mesh")
 }

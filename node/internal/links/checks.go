@@ -10,9 +10,9 @@ const checkPrefix = "\x00check "
 
 // CheckLinks connects checks to the backends of other POPs. They pass no overload gate there, which would count a
 // check that times out as a lost client.
-type CheckLinks struct{ Tunnels *Tunnels }
+type CheckLinks struct{ Links *Links }
 
 // Dial implements dialer.Links.
 func (l CheckLinks) Dial(ctx context.Context, pop, backend string) (net.Conn, error) {
-	return l.Tunnels.Dial(ctx, pop, checkPrefix+backend)
+	return l.Links.Dial(ctx, pop, checkPrefix+backend)
 }

@@ -10,7 +10,7 @@ import (
 )
 
 func TestCheckReachesItsBackendWithoutAGate(t *testing.T) {
-	snap, router := tunnelSnapshot(), route.NewRouter(route.NewAffinity(0, 1))
+	snap, router := linkSnapshot(), route.NewRouter(route.NewAffinity(0, 1))
 	snap.Services[0].HTTP = "1.1"
 	router.Update(snap, time.Now())
 	cfg := Config{Gates: new(backlog.Gates), ConnectTimeout: func() time.Duration { return time.Second }}

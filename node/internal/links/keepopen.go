@@ -18,7 +18,7 @@ const (
 // peersToKeepOpen returns the POPs to which this one keeps links. If it serves backends and no POP
 // has dialled it, it is probably behind NAT, and only its own links bring it clients. warm has those of them that
 // serve backends for this POP.
-func (t *Tunnels) peersToKeepOpen(self mesh.POP, hasBackends map[string]bool, list *poplist.List, wasDialled bool) (names, warm []string) {
+func (t *Links) peersToKeepOpen(self mesh.POP, hasBackends map[string]bool, list *poplist.List, wasDialled bool) (names, warm []string) {
 	distance := func(p poplist.POP) float64 { return list.Self.Position.Distance(p.Position) }
 	nearest := slices.SortedStableFunc(slices.Values(list.Alive), func(a, b poplist.POP) int {
 		return cmp.Compare(distance(a), distance(b))
@@ -41,7 +41,7 @@ func (t *Tunnels) peersToKeepOpen(self mesh.POP, hasBackends map[string]bool, li
 
 // servingPOPs returns the first nearestServing of nearest that serve backends for this POP. Each region's carrier comes
 // before any region's second POP.
-func (t *Tunnels) servingPOPs(self mesh.POP, hasBackends map[string]bool, list *poplist.List, nearest []poplist.POP) []string {
+func (t *Links) servingPOPs(self mesh.POP, hasBackends map[string]bool, list *poplist.List, nearest []poplist.POP) []string {
 	var names, spares []string
 	for _, p := range nearest {
 		position := -1

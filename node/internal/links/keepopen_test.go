@@ -31,7 +31,7 @@ func TestPeersToKeepOpen(t *testing.T) {
 		for at := range strings.FieldsSeq(test.backendsAt) {
 			meshtest.AddBackends(&snap.Backends, mesh.Backend{ID: at, At: at})
 		}
-		got, warm := new(Tunnels).peersToKeepOpen(snap.Self, popsWithBackends(snap), list, test.wasDialled)
+		got, warm := new(Links).peersToKeepOpen(snap.Self, popsWithBackends(snap), list, test.wasDialled)
 		if strings.Join(got, " ") != test.want || strings.Join(warm, " ") != test.warm {
 			t.Errorf("%+v: got %q, warm %q", test, got, warm)
 		}

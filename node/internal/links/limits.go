@@ -15,7 +15,7 @@ const (
 )
 
 // admit implements mux.Config.Admit. Checks and connections that may carry HTTP requests are not counted.
-func (t *Tunnels) admit(id string, mayRefuse bool, timeout time.Duration) (*route.LinkCount, bool) {
+func (t *Links) admit(id string, mayRefuse bool, timeout time.Duration) (*route.LinkCount, bool) {
 	snap := t.router.Snapshot()
 	b, exists := snap.Backend(id) // not for the ID of a check
 	if !exists {

@@ -11,9 +11,9 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
-// withOneSlot returns Tunnels whose backends have a hard limit of 1.
-func withOneSlot(speaksHTTP bool) *Tunnels {
-	snap, router := tunnelSnapshot(), route.NewRouter(route.NewAffinity(0, 1))
+// withOneSlot returns Links whose backends have a hard limit of 1.
+func withOneSlot(speaksHTTP bool) *Links {
+	snap, router := linkSnapshot(), route.NewRouter(route.NewAffinity(0, 1))
 	meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) {
 		for i := range all {
 			all[i].HardLimit = 1
@@ -23,7 +23,7 @@ func withOneSlot(speaksHTTP bool) *Tunnels {
 		snap.Services[0].HTTP = "1.1"
 	}
 	router.Update(snap, time.Now())
-	return &Tunnels{router: router}
+	return &Links{router: router}
 }
 
 func TestChecksAndHTTPTakeNoSlot(t *testing.T) {

@@ -22,7 +22,7 @@ func TestLinkHoldsNoSnapshot(t *testing.T) {
 		defer backend.Close()
 		router := route.NewRouter(route.NewAffinity(0, 1))
 		publish := func() weak.Pointer[mesh.Snapshot] {
-			snap := tunnelSnapshot()
+			snap := linkSnapshot()
 			b, _ := snap.Backend("ours")
 			b.Addr, b.HardLimit, snap.Services[0].HTTP = backend.Addr().(*net.TCPAddr).AddrPort(), 5, service.HTTP
 			router.Update(snap, time.Now())
@@ -33,7 +33,7 @@ func TestLinkHoldsNoSnapshot(t *testing.T) {
 		far := New(cfg, nil, router, nil, zerolog.Nop())
 		far.UseProxy(roomyProxy{})
 		defer far.Close()
-		near := New(cfg, &silentFirst{listedPOPs{list: *listOf("eu2")}, far.Tunnels}, router, nil, zerolog.Nop())
+		near := New(cfg, &silentFirst{listedPOPs{list: *listOf("eu2")}, far.Mux}, router, nil, zerolog.Nop())
 		defer near.Close()
 		client, err := near.Dial(t.Context(), "eu2", "ours")
 		if err != nil {

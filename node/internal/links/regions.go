@@ -15,7 +15,7 @@ import (
 )
 
 // Carrier returns the POP that a new client gets for a Backend.Through. For a region without a live POP it returns through.
-func (t *Tunnels) Carrier(through string) string {
+func (t *Links) Carrier(through string) string {
 	if mesh.ReachIsRegion(through) {
 		if pops := t.carriers.of(through, t.mesh.POPs()); len(pops) > 0 {
 			return pops[0]
@@ -25,37 +25,37 @@ func (t *Tunnels) Carrier(through string) string {
 }
 
 // CarriersOf implements regional.Carriers.
-func (t *Tunnels) CarriersOf(region geo.Region) []string {
+func (t *Links) CarriersOf(region geo.Region) []string {
 	return t.carriers.of(mesh.ReachOfRegion(region), t.mesh.POPs())
 }
 
-// LinkID is mux.Tunnels.LinkID for a POP or a region. It follows the carrier, so pooled connections leave a POP that stops.
-func (t *Tunnels) LinkID(through string) uint32 { return t.Tunnels.LinkID(t.Carrier(through)) }
+// LinkID is mux.Mux.LinkID for a POP or a region. It follows the carrier, so pooled connections leave a POP that stops.
+func (t *Links) LinkID(through string) uint32 { return t.Mux.LinkID(t.Carrier(through)) }
 
-// Dial is mux.Tunnels.Dial for a POP or a region.
-func (t *Tunnels) Dial(ctx context.Context, through, backend string) (net.Conn, error) {
+// Dial is mux.Mux.Dial for a POP or a region.
+func (t *Links) Dial(ctx context.Context, through, backend string) (net.Conn, error) {
 	return t.DialEarly(ctx, through, backend, dialer.Early{})
 }
 
-// DialEarly is mux.Tunnels.DialEarly for a POP or a region. It tries two POPs of a region, so that the failure of
+// DialEarly is mux.Mux.DialEarly for a POP or a region. It tries two POPs of a region, so that the failure of
 // one does not count against the backend.
-func (t *Tunnels) DialEarly(ctx context.Context, through, backend string, early dialer.Early) (net.Conn, error) {
+func (t *Links) DialEarly(ctx context.Context, through, backend string, early dialer.Early) (net.Conn, error) {
 	return t.dialThrough(ctx, through, early.More == nil, func(ctx context.Context, pop string) (net.Conn, error) {
-		return t.Tunnels.DialEarly(ctx, pop, backend, early)
+		return t.Mux.DialEarly(ctx, pop, backend, early)
 	})
 }
 
-// Ping is mux.Tunnels.Ping for a POP or a region. It replaces a silent carrier as a dial does, because the
+// Ping is mux.Mux.Ping for a POP or a region. It replaces a silent carrier as a dial does, because the
 // clients that would dial are held meanwhile.
-func (t *Tunnels) Ping(ctx context.Context, through string) error {
+func (t *Links) Ping(ctx context.Context, through string) error {
 	_, err := t.dialThrough(ctx, through, true, func(ctx context.Context, pop string) (net.Conn, error) {
-		return nil, t.Tunnels.Ping(ctx, pop)
+		return nil, t.Mux.Ping(ctx, pop)
 	})
 	return err
 }
 
 // dialThrough calls dial for a POP, or for up to two POPs of a region. mayRepeat says that its data may arrive twice.
-func (t *Tunnels) dialThrough(ctx context.Context, through string, mayRepeat bool, dial dialFunc) (net.Conn, error) {
+func (t *Links) dialThrough(ctx context.Context, through string, mayRepeat bool, dial dialFunc) (net.Conn, error) {
 	if !mesh.ReachIsRegion(through) {
 		return dial(ctx, through)
 	}
@@ -75,7 +75,7 @@ func (t *Tunnels) dialThrough(ctx context.Context, through string, mayRepeat boo
 }
 
 // awaitCarriers returns the live POPs of a region, the best first. A new process waits for the membership to find one.
-func (t *Tunnels) awaitCarriers(ctx context.Context, region string) []string {
+func (t *Links) awaitCarriers(ctx context.Context, region string) []string {
 	for {
 		pops := t.carriers.of(region, t.mesh.POPs())
 		if len(pops) > 0 || !time.Now().Before(t.answersDue) || !loops.Sleep(ctx, 10*time.Millisecond) {
@@ -113,7 +113,7 @@ func isFailure(err error) bool { return err != nil && !errors.Is(err, dialer.Err
 // replicaOf returns a usable replica for the id of a spread row, and otherwise id. Another POP asks for the row while
 // it has no verdicts, because the row is new or a POP has just started. It counts such a client under the row's id, so
 // the replica could exceed a strict limit.
-func (t *Tunnels) replicaOf(id string) string {
+func (t *Links) replicaOf(id string) string {
 	snap := t.router.Snapshot()
 	if _, exists := snap.Backend(id); exists || t.cfg.StrictLimits {
 		return id

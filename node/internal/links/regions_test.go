@@ -89,10 +89,10 @@ func TestDialEither(t *testing.T) {
 // silentFirst is a Mesh in which eu1 does not answer, and eu2 refuses all clients.
 type silentFirst struct {
 	listedPOPs
-	eu2 *mux.Tunnels
+	eu2 *mux.Mux
 }
 
-func (m *silentFirst) OpenTunnel(ctx context.Context, pop string) (net.Conn, error) {
+func (m *silentFirst) OpenLink(ctx context.Context, pop string) (net.Conn, error) {
 	if pop == "eu1" {
 		<-ctx.Done()
 		return nil, ctx.Err()
@@ -163,14 +163,14 @@ func TestLinksToRegions(t *testing.T) {
 		for code := range strings.FieldsSeq(regions) {
 			hasBackends["region:"+code] = true
 		}
-		if got := fmt.Sprint(new(Tunnels).peersToKeepOpen(mesh.POP{Node: "us1", Region: "us"}, hasBackends, list, true)); got != want {
+		if got := fmt.Sprint(new(Links).peersToKeepOpen(mesh.POP{Node: "us1", Region: "us"}, hasBackends, list, true)); got != want {
 			t.Errorf("backends in %s: open and warm are %s, want %s", regions, got, want)
 		}
 	}
 }
 
 func TestBackendsThatACarrierServes(t *testing.T) {
-	snap, router := tunnelSnapshot(), route.NewRouter(route.NewAffinity(0, 1))
+	snap, router := linkSnapshot(), route.NewRouter(route.NewAffinity(0, 1))
 	addr := netip.MustParseAddrPort("10.0.0.2:80")
 	snap.Backends = mesh.NewBackends([]mesh.Backend{
 		{ID: "nested", At: "region:us-iad", Through: "region:us-iad", Healthy: true, Addr: addr},
@@ -182,7 +182,7 @@ func TestBackendsThatACarrierServes(t *testing.T) {
 		id             string
 		isStrict, want bool
 	}{{"web@10.0.0.2", true, true}, {"web", false, true}, {"web", true, false}, {"nested", false, false}} {
-		links := &Tunnels{router: router, cfg: Config{StrictLimits: c.isStrict}}
+		links := &Links{router: router, cfg: Config{StrictLimits: c.isStrict}}
 		for range 20 {
 			if e, _, err := ownBackend(snap, links.replicaOf(c.id), time.Second); (e.Addr == addr) != c.want {
 				t.Fatalf("%+v: leads to %v, %v", c, e.Addr, err)

@@ -67,7 +67,7 @@ func NamingCountry(snap *mesh.Snapshot, now time.Time) string {
 		}
 		for _, r := range s.Routes {
 			if slices.ContainsFunc(slices.Concat(r.Settings["allow"], r.Settings["except"]), isCountry) {
-				return fmt.Sprintf("the route %s of %s", r.Place, s.App)
+				return fmt.Sprintf("the route %s of %s", r.Pattern, s.App)
 			}
 		}
 	}

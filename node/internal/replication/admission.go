@@ -9,7 +9,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/replication/clusterkeys"
 )
 
-// admit returns an error if a peer that has proved a cluster key must get no stream and no tunnel.
+// admit returns an error if a peer that has proved a cluster key must get no stream and no link.
 func (r *Replication) admit(peer gossip.Hello) error {
 	if err := r.expulsion.Admit(peer.Node, peer.ClusterKey); err != nil {
 		return err

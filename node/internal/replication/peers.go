@@ -38,9 +38,9 @@ func (r *Replication) Send(peer, key string, body []byte) {
 	r.streams.SendNote(peer, gossip.DirectMessage{Key: key, Body: body})
 }
 
-// OpenTunnel opens a connection to another POP, which passes it to POP.ServeTunnel.
-func (r *Replication) OpenTunnel(ctx context.Context, pop string) (net.Conn, error) {
-	return r.streams.OpenTunnel(ctx, pop)
+// OpenLink opens a connection to another POP, which passes it to POP.ServeLink.
+func (r *Replication) OpenLink(ctx context.Context, pop string) (net.Conn, error) {
+	return r.streams.OpenLink(ctx, pop)
 }
 
 // Key returns the key that proves this POP's name.

@@ -90,8 +90,8 @@ type POP interface {
 	RegionPositions() map[geo.Region]geo.Vector
 	// Receive handles a message of another POP. It must not block.
 	Receive(peer string, message gossip.DirectMessage) error
-	// ServeTunnel connects another POP to a backend of this one, and returns when the connection has ended.
-	ServeTunnel(peer string, conn net.Conn)
+	// ServeLink connects another POP to a backend of this one, and returns when the connection has ended.
+	ServeLink(peer string, conn net.Conn)
 	// RenewLinks makes new clients use new connections to another POP. It must not block.
 	RenewLinks(peer string)
 	// Faults returns the addresses at which this POP cannot serve a service.
@@ -201,7 +201,7 @@ func Open(ctx context.Context, cfg Config, db Database, before *Replication, bas
 		Tables: db.Store.Tables, HasRows: r.hasRowsOrTombstones,
 		Keyring: r.clusterKeys.Encode, MergeKeyring: r.clusterKeys.Merge,
 		Admit: r.admit, Called: r.answerCall, Revoked: r.clusterKeys.Revoked, Applied: r.onApplied, Conflict: r.Membership.onNameConflict,
-		Tunnel:    func(peer string, conn net.Conn) { go cfg.POP.ServeTunnel(peer, conn) },
+		ServeLink: func(peer string, conn net.Conn) { go cfg.POP.ServeLink(peer, conn) },
 		WholeLoad: r.load.Full, TookLoad: r.load.Receive, TookNote: r.receive, Now: cfg.Now, LoadSeq: loadSeq,
 		FanoutLimit: settings.FanoutLimit, Life: cfg.Incarnation, Dial: dial,
 		Gather: gatherTime, Silence: silenceLimit, PathChanged: r.onPathChanged, NATChanged: r.onNATChanged,

@@ -13,13 +13,13 @@ import (
 
 // Await reports to the old process that this one, of the given version, is ready. It returns when the
 // old process has released everything that only one process can have.
-func Await(ctx context.Context, estate *handover.Estate, version string) error {
-	if err := estate.Ready(version); err != nil {
+func Await(ctx context.Context, inherited *handover.Inherited, version string) error {
+	if err := inherited.Ready(version); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, servingTimeout)
 	defer cancel()
-	return estate.Await(ctx)
+	return inherited.Await(ctx)
 }
 
 // CheckDiskSpace returns an error if the disk of the database is full, because the new

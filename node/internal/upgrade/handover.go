@@ -27,7 +27,7 @@ type Handover struct {
 	KeysAt  time.Time // the file of WriteKeys has the bindings up to this time
 
 	sockets   []handover.Socket
-	successor *handover.Heir // nil until it has started
+	successor *handover.Successor // nil until it has started
 	command   func() *exec.Cmd
 	log       zerolog.Logger
 }

@@ -10,9 +10,9 @@ import (
 )
 
 // CheckPredecessor returns an error if the old process is too old and has peers. They work with that process, so they may
-// be as old, and this one would cut the POP off from them. It changes no file. Call it before files are taken from the estate.
-func CheckPredecessor(estate *handover.Estate, state State, db string) error {
-	if !isTooOld(estate, state) {
+// be as old, and this one would cut the POP off from them. It changes no file. Call it before files are taken from the set.
+func CheckPredecessor(inherited *handover.Inherited, state State, db string) error {
+	if !isTooOld(inherited, state) {
 		return nil
 	}
 	const refusal = "the running version is too old for an upgrade in place while it has peers"
@@ -27,11 +27,11 @@ func CheckPredecessor(estate *handover.Estate, state State, db string) error {
 }
 
 // isTooOld reports whether the old process is known to be below protocol.Oldest.
-func isTooOld(estate *handover.Estate, state State) bool {
+func isTooOld(inherited *handover.Inherited, state State) bool {
 	if state.Protocol != 0 {
 		return state.Protocol < protocol.Oldest
 	}
 	// A process of 1.1 sends no number, but is the first that passes FileKeys. If it cannot write files, it passes
 	// no FileBindings either. If only FileKeys fails, which is rare, it is refused by mistake, and keeps serving.
-	return estate.Has(FileBindings) && !estate.Has(FileKeys)
+	return inherited.Has(FileBindings) && !inherited.Has(FileKeys)
 }

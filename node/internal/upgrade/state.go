@@ -70,12 +70,12 @@ func (s State) Addr(setting, configured string) string {
 	return configured
 }
 
-// ServiceListeners removes the listeners of the services from the estate and returns them by address.
+// ServiceListeners removes the listeners of the services from the set and returns them by address.
 // The caller closes them, also if there is an error.
-func (s State) ServiceListeners(estate *handover.Estate) (map[string][]*net.TCPListener, error) {
+func (s State) ServiceListeners(inherited *handover.Inherited) (map[string][]*net.TCPListener, error) {
 	services := map[string][]*net.TCPListener{}
 	for _, addr := range s.Services {
-		lns, err := estate.Listeners(socketServicePrefix + addr)
+		lns, err := inherited.Listeners(socketServicePrefix + addr)
 		if services[addr] = lns; err != nil {
 			return services, err
 		}

@@ -15,11 +15,11 @@
 //
 // In the new process, with the sockets that package handover inherits:
 //
-//	err := estate.Will(&state)    // a State
+//	err := inherited.State(&state)    // a State
 //	…                             // open what both processes can have
-//	err = upgrade.Await(ctx, estate, version)
+//	err = upgrade.Await(ctx, inherited, version)
 //	…                             // open the rest, and serve
-//	err = estate.Serving(unserved...)
+//	err = inherited.Serving(unserved...)
 //
 // The old process goes through these states:
 //

@@ -149,7 +149,7 @@ func (s *simulation) randomStep(t *rapid.T) {
 		pop.alive = nil
 	case what == 39 && pop.connections == 0:
 		s.logf("%s replaces the backend", pop.name)
-		pop.testPlaces = &testPlaces{}
+		pop.testSlots = &testSlots{}
 	default:
 		s.now = s.now.Add(Lease)
 	}

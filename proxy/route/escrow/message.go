@@ -84,9 +84,9 @@ type Message struct {
 	Grant *Grant
 }
 
-// Places counts this POP's connections with one backend and its rights to them. Other goroutines
+// Slots counts this POP's connections with one backend and its rights to them. Other goroutines
 // open and close connections at the same time.
-type Places interface {
+type Slots interface {
 	// Spare returns the number of rights minus connections. It is negative if connections exceed
 	// rights.
 	Spare() int64
@@ -105,11 +105,11 @@ type Places interface {
 // Demand describes this POP's need for connections with one backend.
 type Demand struct {
 	Backend string
-	Limit   int64  // the backend's hard_limit; 0 if it has none
-	Spare   int64  // unused rights to keep ready
-	Waiting int64  // clients that wait for a right
-	Urgent  bool   // they have no other backend
-	Places  Places // another one than before only if that had no connections
+	Limit   int64 // the backend's hard_limit; 0 if it has none
+	Spare   int64 // unused rights to keep ready
+	Waiting int64 // clients that wait for a right
+	Urgent  bool  // they have no other backend
+	Places  Slots // another one than before only if that had no connections
 }
 
 // Mesh holds what this POP knows about the other POPs.

@@ -67,7 +67,7 @@ func TestBackendReplaced(t *testing.T) {
 	}
 	s.runFor(time.Second)
 	for _, pop := range s.pops {
-		pop.testPlaces = &testPlaces{}
+		pop.testSlots = &testSlots{}
 		pop.spareTarget = 0
 	}
 	s.runFor(time.Second)

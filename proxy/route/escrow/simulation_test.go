@@ -8,31 +8,31 @@ import (
 	"time"
 )
 
-// testPlaces implements Places: the connections of one POP.
-type testPlaces struct {
+// testSlots implements Places: the connections of one POP.
+type testSlots struct {
 	connections, spare, ended int64
 	holding, offered          bool
 }
 
-func (p *testPlaces) Spare() int64      { return p.spare }
-func (p *testPlaces) AddRights(n int64) { p.spare += n }
-func (p *testPlaces) Hold(on bool)      { p.holding = on }
-func (p *testPlaces) Offer(some bool)   { p.offered = some }
+func (p *testSlots) Spare() int64      { return p.spare }
+func (p *testSlots) AddRights(n int64) { p.spare += n }
+func (p *testSlots) Hold(on bool)      { p.holding = on }
+func (p *testSlots) Offer(some bool)   { p.offered = some }
 
-func (p *testPlaces) GiveBack(n int64) int64 {
+func (p *testSlots) GiveBack(n int64) int64 {
 	n = max(0, min(n, p.spare))
 	p.spare -= n
 	return n
 }
 
-func (p *testPlaces) Ended() int64 {
+func (p *testSlots) Ended() int64 {
 	n := p.ended
 	p.ended = 0
 	return n
 }
 
 // open opens a connection if there is a right for it.
-func (p *testPlaces) open() bool {
+func (p *testSlots) open() bool {
 	if p.spare <= 0 {
 		return false
 	}
@@ -41,9 +41,9 @@ func (p *testPlaces) open() bool {
 }
 
 // openWithoutRight opens a connection as if there were no limit yet.
-func (p *testPlaces) openWithoutRight() { p.connections, p.spare = p.connections+1, p.spare-1 }
+func (p *testSlots) openWithoutRight() { p.connections, p.spare = p.connections+1, p.spare-1 }
 
-func (p *testPlaces) close() bool {
+func (p *testSlots) close() bool {
 	if p.connections == 0 {
 		return false
 	}
@@ -66,7 +66,7 @@ type testPOP struct {
 	waiting     int64
 	roster      []string
 	alive       map[string]uint64 // nil if it can reach all that are alive
-	*testPlaces
+	*testSlots
 }
 
 type message struct {
@@ -104,7 +104,7 @@ func (s *simulation) logf(format string, args ...any) {
 // start starts a POP as a new process. Every POP gets it into its roster.
 func (s *simulation) start(pop *testPOP) {
 	s.lastIncarnation++
-	pop.incarnation, pop.testPlaces = s.lastIncarnation, &testPlaces{}
+	pop.incarnation, pop.testSlots = s.lastIncarnation, &testSlots{}
 	pop.rights = New(pop.name, pop.incarnation)
 	pop.roster = nil
 	for _, o := range s.pops {
@@ -120,7 +120,7 @@ func (s *simulation) start(pop *testPOP) {
 	}
 }
 
-func (s *simulation) kill(pop *testPOP) { pop.rights, pop.testPlaces = nil, &testPlaces{} }
+func (s *simulation) kill(pop *testPOP) { pop.rights, pop.testSlots = nil, &testSlots{} }
 
 // forget removes a dead POP from all rosters.
 func (s *simulation) forget(pop *testPOP) {
@@ -153,7 +153,7 @@ func (s *simulation) aliveFor(pop *testPOP) map[string]uint64 {
 }
 
 func (pop *testPOP) demand() Demand {
-	return Demand{Backend: testBackend, Limit: pop.limit, Spare: pop.spareTarget, Waiting: pop.waiting, Urgent: pop.waiting > 0, Places: pop.testPlaces}
+	return Demand{Backend: testBackend, Limit: pop.limit, Spare: pop.spareTarget, Waiting: pop.waiting, Urgent: pop.waiting > 0, Places: pop.testSlots}
 }
 
 func (s *simulation) tick(pop *testPOP) {
@@ -198,7 +198,7 @@ func (s *simulation) sums() (connections, rights int64) {
 	for _, pop := range s.pops {
 		if pop.rights != nil {
 			connections += pop.connections
-			rights += pop.connections + max(0, pop.testPlaces.spare)
+			rights += pop.connections + max(0, pop.testSlots.spare)
 		}
 	}
 	return connections, rights
@@ -219,7 +219,7 @@ func (s *simulation) state() string {
 			text.WriteString(" dead\n")
 			continue
 		}
-		fmt.Fprintf(&text, " own %d spare %d", pop.connections, pop.testPlaces.spare)
+		fmt.Fprintf(&text, " own %d spare %d", pop.connections, pop.testSlots.spare)
 		if b := pop.rights.backends[testBackend]; b != nil {
 			fmt.Fprintf(&text, " term %v rights %d kept %v", b.term, b.rights, b.keptLedger)
 			if h := b.home; h != nil {

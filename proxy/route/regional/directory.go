@@ -31,10 +31,10 @@ type Directory struct {
 	isFrozen   bool
 	own        map[string]Load // by app
 	peers      map[string]*peer
-	unreported map[place][]time.Time // when the guests arrive that the last report may lack
+	unreported map[queueKey][]time.Time // when the guests arrive that the last report may lack
 }
 
-type place struct {
+type queueKey struct {
 	app    string
 	region geo.Region
 }
@@ -50,7 +50,7 @@ func (d *Directory) SetOwn(loads map[string]Load) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.own = loads
-	maps.DeleteFunc(d.unreported, func(p place, _ []time.Time) bool { _, stays := loads[p.app]; return !stays })
+	maps.DeleteFunc(d.unreported, func(p queueKey, _ []time.Time) bool { _, stays := loads[p.app]; return !stays })
 }
 
 // Learn sets the loads that another POP has reported at a time. The caller must not change them. Without any, it forgets the POP.
@@ -65,7 +65,7 @@ func (d *Directory) Learn(pop string, at time.Time, loads map[string]Load) {
 		return
 	}
 	if d.peers == nil {
-		d.peers, d.unreported = map[string]*peer{}, map[place][]time.Time{}
+		d.peers, d.unreported = map[string]*peer{}, map[queueKey][]time.Time{}
 	}
 	if d.peers[pop] == nil {
 		d.peers[pop] = new(peer)
@@ -82,7 +82,7 @@ func (d *Directory) Freeze() {
 }
 
 // loadLocked returns a peer's load, unless its report is too old or it is in another region.
-func (d *Directory) loadLocked(p *peer, at place, now time.Time) (Load, bool) {
+func (d *Directory) loadLocked(p *peer, at queueKey, now time.Time) (Load, bool) {
 	l := p.loads[at.app]
 	return l, l.Region == at.region && (now.Sub(p.at) <= silentAfter || d.isFrozen)
 }
@@ -95,7 +95,7 @@ func (d *Directory) Own(app string, ahead int, now time.Time) Outlook {
 	own := d.own[app]
 	o := Outlook{slots: float64(own.Slots), hold: own.Hold, mean: own.Mean + float64(own.Foreign), requests: float64(own.Slots) + float64(ahead)}
 	for _, p := range d.peers {
-		if l, ok := d.loadLocked(p, place{app, own.Region}, now); ok {
+		if l, ok := d.loadLocked(p, queueKey{app, own.Region}, now); ok {
 			o.requests += float64(min(l.Waiting, int64(ahead)+1))
 			o.mean += l.Mean
 		}
@@ -108,7 +108,7 @@ func (d *Directory) Outlook(app string, region geo.Region, trip time.Duration, n
 	order := d.carriersOf(region)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	o := Outlook{trip: trip, place: place{app, region}}
+	o := Outlook{trip: trip, place: queueKey{app, region}}
 	if o.home = d.homeLocked(o.place, order, now); o.home == "" {
 		return o, false
 	}
@@ -138,7 +138,7 @@ func (d *Directory) carriersOf(region geo.Region) []string {
 }
 
 // homeLocked returns the first of the POPs that takes guests and answers them, or "".
-func (d *Directory) homeLocked(at place, pops []string, now time.Time) string {
+func (d *Directory) homeLocked(at queueKey, pops []string, now time.Time) string {
 	if _, takesPart := d.own[at.app]; !takesPart {
 		return ""
 	}

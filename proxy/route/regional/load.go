@@ -64,7 +64,7 @@ func Measure(l, last Load, since time.Duration) Load {
 
 // Outlook is what a request can expect of a region.
 type Outlook struct {
-	place    place
+	place    queueKey
 	trip     time.Duration // the round trip to it
 	home     string        // "" for the request's own region
 	slots    float64

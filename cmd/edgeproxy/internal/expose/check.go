@@ -9,9 +9,9 @@ import (
 	"slices"
 	"strings"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/probe"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -53,7 +53,7 @@ func (p *Plan) checkApp(ctx context.Context, pop *api.Client) error {
 	case len(list.POPs) > 0 && list.POPs[0].CheckError != "":
 		return fmt.Errorf("the app at %s does not answer (%s); check that it runs at that address", b.Addr, list.POPs[0].CheckError)
 	case b.State == "draining" || !b.Healthy:
-		return fmt.Errorf("the backend is drained or disabled; to enable it:\n  edgeproxy backend enable %s", human.ShellQuote(b.ID))
+		return fmt.Errorf("the backend is drained or disabled; to enable it:\n  edgeproxy backend enable %s", shellescape.Quote(b.ID))
 	case !isUp(b):
 		return fmt.Errorf("backend %s is %s; \"edgeproxy backend list\" says why", b.ID, b.State)
 	}
@@ -81,7 +81,7 @@ func (p *Plan) checkCertificate(ctx context.Context, pop *api.Client) error {
 		case isIssued || !slices.Contains(c.Apps, p.Site.App):
 		case c.Problem != "" && c.Step == "":
 			return fmt.Errorf("%w: %s\nwhen you have corrected the cause, order again:\n  edgeproxy cert renew %s",
-				ErrOrderFailed, c.Problem, human.ShellQuote(p.Site.App))
+				ErrOrderFailed, c.Problem, shellescape.Quote(p.Site.App))
 		default:
 			return errors.New("the certificate is not issued yet: " + cmp.Or(c.Step, "the order is due"))
 		}
@@ -97,5 +97,5 @@ func (p *Plan) CheckRows(rows Rows) error {
 	if p.File == nil || isAsPlanned {
 		return nil
 	}
-	return fmt.Errorf("another change has met this one; check the site's names and backends:\n  edgeproxy service show %s", human.ShellQuote(p.Site.App))
+	return fmt.Errorf("another change has met this one; check the site's names and backends:\n  edgeproxy service show %s", shellescape.Quote(p.Site.App))
 }

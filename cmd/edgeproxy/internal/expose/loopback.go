@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/human"
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -31,6 +31,6 @@ func accepts(addr string) bool {
 func (p *Plan) warnOfIPv6() {
 	if r := p.request; r.ipv6Addr != "" {
 		p.warnf("nothing listens at %s, but a program listens at %s; if that is your app:\n  edgeproxy backend set %s --addr %s",
-			r.Addr, r.ipv6Addr, human.ShellQuote(p.Backend), human.ShellQuote(r.ipv6Addr))
+			r.Addr, r.ipv6Addr, shellescape.Quote(p.Backend), shellescape.Quote(r.ipv6Addr))
 	}
 }

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"strings"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/geo"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/internal/netx"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
@@ -140,7 +140,7 @@ func (p *Plan) warnOfSharedBackend(b api.Backend) {
 		p.warnf(`service %s also uses %s; for one site with several names, use "service set --add-host"`, p.rows.Services[i].App, source)
 		return
 	}
-	p.warnf("backend %s also uses %s; if you no longer need it:\n  edgeproxy backend remove %s", b.ID, source, human.ShellQuote(b.ID))
+	p.warnf("backend %s also uses %s; if you no longer need it:\n  edgeproxy backend remove %s", b.ID, source, shellescape.Quote(b.ID))
 }
 
 // warnOfWildcards warns if the new site takes a name from a site with routes, which may ask for a password.
@@ -158,10 +158,10 @@ func (p *Plan) warnOfWildcards() {
 
 // checkSite returns an error if a backend of the existing site would not serve the requested hosts.
 func (p *Plan) checkSite() error {
-	s, set := p.Site, "service set "+human.ShellQuote(p.Site.App)
+	s, set := p.Site, "service set "+shellescape.Quote(p.Site.App)
 	switch lacking := strings.Join(p.hostsBeyond(s), ","); {
 	case lacking != "":
-		return p.refuse("has only some of these names; first add the others", set+" --add-host "+human.ShellQuote(lacking))
+		return p.refuse("has only some of these names; first add the others", set+" --add-host "+shellescape.Quote(lacking))
 	case slices.ContainsFunc(p.request.Listen, func(addr string) bool { return !slices.Contains(s.Listen, addr) }):
 		return p.refuse("has this name, but listens at "+strings.Join(s.Listen, ", ")+"; to add a backend to it", p.addCommand(s.App))
 	case s.Private:
@@ -209,13 +209,13 @@ func (p *Plan) checkBackends(all []api.Backend) error {
 		has := fmt.Sprintf("has the backend %s (%s)", b.ID, cmp.Or(b.Files, b.Addr))
 		switch {
 		case b.PHP != "" && r.Files != "":
-			return p.refuse(has+", which runs PHP; name the php-fpm of this machine", add+" --php "+human.ShellQuote(b.PHP))
+			return p.refuse(has+", which runs PHP; name the php-fpm of this machine", add+" --php "+shellescape.Quote(b.PHP))
 		case (b.Files == "") != (r.Files == ""):
 			return p.refuse(has+", and servers and directories do not mix; give the new backend a path of its own",
-				"route set "+human.ShellQuote(p.Site.App)+" /PATH --to APP", p.addCommand("APP"))
+				"route set "+shellescape.Quote(p.Site.App)+" /PATH --to APP", p.addCommand("APP"))
 		case p.rows.machineOf(b) == p.rows.Status.Node:
 			return p.refuse(has+" on this machine; give another --host for a new site, or change that backend, or add a second one",
-				"backend set "+human.ShellQuote(b.ID)+" "+r.backendFlags(), add)
+				"backend set "+shellescape.Quote(b.ID)+" "+r.backendFlags(), add)
 		}
 	}
 	return nil
@@ -238,11 +238,11 @@ func (p *Plan) checkStartPage() error {
 
 func (p *Plan) addSiteCommand() string {
 	return fmt.Sprintf("service add %s --website --host %s --cert %s --listen %s", p.Site.App,
-		human.ShellQuote(strings.Join(p.Site.SNI, ",")), p.Site.Cert, human.ShellQuote(strings.Join(p.Site.Listen, ",")))
+		shellescape.Quote(strings.Join(p.Site.SNI, ",")), p.Site.Cert, shellescape.Quote(strings.Join(p.Site.Listen, ",")))
 }
 
 func (p *Plan) addCommand(app string) string {
-	return fmt.Sprintf("backend add %s --app %s %s", human.ShellQuote(p.Backend), human.ShellQuote(app), p.request.backendFlags())
+	return fmt.Sprintf("backend add %s --app %s %s", shellescape.Quote(p.Backend), shellescape.Quote(app), p.request.backendFlags())
 }
 
 func (p *Plan) refuse(reason string, commands ...string) error {

@@ -18,7 +18,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/internal/human"
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -112,9 +112,9 @@ func isLocalhost(host string) bool { return strings.HasSuffix("."+host, ".localh
 func (r Request) backendFlags() string {
 	switch {
 	case r.SPA:
-		return "--files " + human.ShellQuote(r.Files) + " --spa"
+		return "--files " + shellescape.Quote(r.Files) + " --spa"
 	case r.Files != "":
-		return "--files " + human.ShellQuote(r.Files)
+		return "--files " + shellescape.Quote(r.Files)
 	}
-	return "--addr " + human.ShellQuote(r.Addr)
+	return "--addr " + shellescape.Quote(r.Addr)
 }

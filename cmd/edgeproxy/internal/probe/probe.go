@@ -72,7 +72,7 @@ func Run(ctx context.Context, client *api.Client, app string, done func([]Result
 		leadsThere := app == "" || own.Names(app)
 		for _, r := range targetRoutes(own.Site.Routes) {
 			isWanted := leadsThere || r.LoginApp() == app || dispatch.To(m.snap, own.Site, r.Target()).Names(app)
-			isProbedBelow := leadsThere && r.Target() == "" && r.Place == httproute.Place{Path: "/"}
+			isProbedBelow := leadsThere && r.Target() == "" && r.Pattern == httproute.Pattern{Path: "/"}
 			if len(s.Listen) > 0 && isWanted && !isProbedBelow {
 				done(m.probe(ctx, s, cmp.Or(r.Host, append(s.SNI, "")[0]), r.Path, func(api.POPInfo) string { return s.Listen[0] }))
 			}

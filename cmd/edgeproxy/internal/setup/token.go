@@ -88,18 +88,13 @@ func (t Token) Encode() (string, error) {
 	return prefix + base64.RawURLEncoding.EncodeToString(data), nil
 }
 
-// ParseToken reads a token as people paste it. It ignores line breaks, blanks, quotes and text before the
-// token, such as the command. A typographic dash can stand for up to three hyphens: the checksum decides.
-func ParseToken(text string) (t Token, err error) {
-	for _, dash := range []string{"-", "--", "---"} {
-		if t, err = parseToken(human.WithDash(text, dash)); !errors.Is(err, errDamaged) {
-			break
-		}
+// ParseToken reads a token as people paste it. It ignores line breaks, blanks, plain quotes and text before the
+// token, such as the command.
+func ParseToken(text string) (Token, error) {
+	text, err := human.ReadSecret(text)
+	if err != nil {
+		return Token{}, fmt.Errorf("the join token %w", err)
 	}
-	return t, err
-}
-
-func parseToken(text string) (Token, error) {
 	text = strings.Map(func(r rune) rune {
 		if unicode.IsSpace(r) || !unicode.IsPrint(r) || strings.ContainsRune("\"'`", r) {
 			return -1

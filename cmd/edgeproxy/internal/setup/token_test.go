@@ -20,11 +20,10 @@ func TestTokenSurvivesPasting(t *testing.T) {
 	for name, pasted := range map[string]string{
 		"as it is":             text,
 		"two lines":            text[:half] + "\r\n  " + text[half:],
-		"typographic quotes":   "“" + text + "”",
+		"quotes":               `"` + text + `"`,
 		"no-break space":       text + "\u00a0",
 		"the whole command":    "$ edgeproxy join " + text,
 		"byte order mark":      "\ufeff" + text,
-		"non-breaking hyphens": strings.ReplaceAll(text, "-", "\u2011"),
 		"lower-case prefix":    strings.Replace(text, "EPX1", "epx1", 1),
 		"a full stop after it": text + ".",
 	} {
@@ -33,12 +32,14 @@ func TestTokenSurvivesPasting(t *testing.T) {
 		}
 	}
 	for name, c := range map[string]struct{ pasted, says string }{
-		"nothing":         {"", "begins with EPX1-"},
-		"another word":    {"SWMTKN-1-abc", "begins with EPX1-"},
-		"a later version": {strings.Replace(text, "EPX1", "EPX3", 1), "another version"},
-		"cut off":         {text[:len(text)-1], "copy the whole token again"},
-		"one letter":      {text[:half] + string(text[half]^1) + text[half+1:], "copy the whole token again"},
-		"only the prefix": {"EPX1-", "copy the whole token again"},
+		"nothing":            {"", "begins with EPX1-"},
+		"another word":       {"SWMTKN-1-abc", "begins with EPX1-"},
+		"a later version":    {strings.Replace(text, "EPX1", "EPX3", 1), "another version"},
+		"cut off":            {text[:len(text)-1], "copy the whole token again"},
+		"one letter":         {text[:half] + string(text[half]^1) + text[half+1:], "copy the whole token again"},
+		"typographic quotes": {"“" + text + "”", "U+201C '“'"},
+		"a dash":             {strings.Replace(text, "-", "–", 1), "U+2013 '–'"},
+		"only the prefix":    {"EPX1-", "copy the whole token again"},
 	} {
 		if got, err := ParseToken(c.pasted); err == nil || !strings.Contains(err.Error(), c.says) {
 			t.Errorf("%s: %+v, %v; want an error that says %q", name, got, err, c.says)
@@ -61,18 +62,6 @@ func TestTokenOfAnyPOP(t *testing.T) {
 			r.Fatalf("%+v, %v; want %+v", got, err, want)
 		}
 	})
-}
-
-// Two hyphens are valid in a token, and word processors make one dash of them.
-func TestTokenWithDashForTwoHyphens(t *testing.T) {
-	want := Token{Key: "AA++" + aKey[4:], Seeds: []Seed{{"192.0.2.1", 7946, 7947}}, Secure: true}
-	text, err := want.Encode()
-	if err != nil || !strings.HasPrefix(text, "EPX2-AA--") {
-		t.Fatal(text, err)
-	}
-	if got, err := ParseToken(strings.ReplaceAll(text, "--", "—")); err != nil || !reflect.DeepEqual(got, want) {
-		t.Errorf("%+v, %v", got, err)
-	}
 }
 
 // The text is what a released version has printed.

@@ -118,8 +118,8 @@ type comparison struct {
 	advised         map[string]bool   // the apps that a note advises a hard limit for
 
 	// These are built when they are first needed.
-	taken map[place]bool // true for the places of the changed services afterwards
-	index *ruleIndex     // the client rules afterwards
+	taken map[entryPoint]bool // true for the places of the changed services afterwards
+	index *ruleIndex          // the client rules afterwards
 }
 
 func newComparison(change Change, pop POP) *comparison {

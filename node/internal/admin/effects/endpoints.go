@@ -51,7 +51,7 @@ func (s *state) riskOf(app string, kind risks) string {
 		site := s.Service(name)
 		for _, w := range dispatch.All(s.Snapshot, &site) {
 			switch {
-			case len(s.places(name)) == 0 || !slices.Contains(w.Open(), app):
+			case len(s.entryPoints(name)) == 0 || !slices.Contains(w.Open(), app):
 			case site.HTTP == "":
 				return kind.withoutHTTP
 			case w.Target.HTTP != mesh.H2C && !dispatch.Options(w.Site, w.Target).Buffer:
@@ -71,7 +71,7 @@ func seesOnlyLoopback(b *mesh.Backend) bool {
 // hidesClients reports whether an app has a TCP service whose clients look local to one of its backends.
 func (s *state) hidesClients(app string) bool {
 	service := s.Service(app)
-	isTCP := s.app(app).hasService && service.HTTP == "" && len(s.places(app)) > 0
+	isTCP := s.app(app).hasService && service.HTTP == "" && len(s.entryPoints(app)) > 0
 	return isTCP && slices.ContainsFunc(service.ServingApps(), func(name string) bool { return s.app(name).hasLoopbackBackend })
 }
 

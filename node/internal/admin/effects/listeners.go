@@ -4,21 +4,21 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/internal/human"
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/internal/netx"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/warnings"
 )
 
-// place is where clients connect to reach an app.
-type place struct {
+// entryPoint is where clients connect to reach an app.
+type entryPoint struct {
 	addr      string
 	name      string // that a client with TLS asks for; "" without TLS
 	isDefault bool   // the default listener
 }
 
-func (p place) String() string {
+func (p entryPoint) String() string {
 	switch {
 	case p.isDefault:
 		return "the default listener (" + p.addr + ")"
@@ -29,32 +29,32 @@ func (p place) String() string {
 }
 
 // covers reports whether every client of q can connect to p.
-func (p place) covers(q place) bool {
+func (p entryPoint) covers(q entryPoint) bool {
 	_, domain, _ := strings.Cut(q.name, ".")
 	hasName := p.name == q.name || q.name != "" && (p.name == "*" || p.name == "*."+domain)
 	return hasName && p.isDefault == q.isDefault && (p.addr == q.addr || p.addr == ":"+netx.Port(q.addr))
 }
 
-func (p place) isPublic() bool { return !warnings.IsLoopback(p.addr) }
+func (p entryPoint) isPublic() bool { return !warnings.IsLoopback(p.addr) }
 
-// places returns where clients reach an app.
-func (s *state) places(app string) (all []place) {
-	for _, p := range s.wantedPlaces(app) {
+// entryPoints returns where clients reach an app.
+func (s *state) entryPoints(app string) (all []entryPoint) {
+	for _, p := range s.wantedEntryPoints(app) {
 		if s.owners()[p] == app {
 			all = append(all, p)
 		}
 	}
 	if s.outline(app).atDefault {
-		all = append(all, place{addr: s.pop.Listener.Addr, isDefault: true})
+		all = append(all, entryPoint{addr: s.pop.Listener.Addr, isDefault: true})
 	}
 	return all
 }
 
-// findOwners returns the app of each place that a service wants, except the default listener.
-func (s *state) findOwners() map[place]string {
-	owners, listeners := map[place]string{}, dispatch.NewListeners(s.Services)
+// findOwners returns the app of each entry point that a service wants, except the default listener.
+func (s *state) findOwners() map[entryPoint]string {
+	owners, listeners := map[entryPoint]string{}, dispatch.NewListeners(s.Services)
 	for _, service := range s.Services {
-		for _, p := range s.wantedPlaces(service.App) {
+		for _, p := range s.wantedEntryPoints(service.App) {
 			if owner := listeners.Find(p.addr, p.name).Service; owner != nil {
 				owners[p] = owner.App
 			}
@@ -63,8 +63,8 @@ func (s *state) findOwners() map[place]string {
 	return owners
 }
 
-// wantedPlaces returns the places of an app's service, including those that another service has taken.
-func (s *state) wantedPlaces(app string) (all []place) {
+// wantedEntryPoints returns the entry points of an app's service, including those that another service has taken.
+func (s *state) wantedEntryPoints(app string) (all []entryPoint) {
 	service := s.Service(app)
 	addrs, names := service.Listen, service.SNI
 	if !service.Mode.TLS() {
@@ -74,22 +74,22 @@ func (s *state) wantedPlaces(app string) (all []place) {
 	}
 	for _, name := range names {
 		for _, addr := range addrs {
-			all = append(all, place{addr: addr, name: name})
+			all = append(all, entryPoint{addr: addr, name: name})
 		}
 	}
 	return all
 }
 
-// without returns the places that none of others covers.
-func without(places, others []place) []place {
-	return slices.DeleteFunc(slices.Clone(places), func(p place) bool {
-		return slices.ContainsFunc(others, func(o place) bool { return o.covers(p) })
+// without returns the entry points that none of others covers.
+func without(places, others []entryPoint) []entryPoint {
+	return slices.DeleteFunc(slices.Clone(places), func(p entryPoint) bool {
+		return slices.ContainsFunc(others, func(o entryPoint) bool { return o.covers(p) })
 	})
 }
 
-// compareListeners reports the places that an app loses or gains, and the apps that its clients newly reach.
+// compareListeners reports the entry points that an app loses or gains, and the apps that its clients newly reach.
 func (c *comparison) compareListeners(app string) {
-	old, now, was := c.before.places(app), c.after.places(app), c.before.app(app)
+	old, now, was := c.before.entryPoints(app), c.after.entryPoints(app), c.before.app(app)
 	if lost := without(old, now); len(lost) > 0 {
 		// An app leaves the default listener as a matter of course when it gets its first service, or joins one.
 		isExpected := !was.hasService && c.after.app(app).backends > 0 || c.areTakenOver(lost)
@@ -97,7 +97,7 @@ func (c *comparison) compareListeners(app string) {
 	}
 	if gained := without(now, old); len(gained) > 0 {
 		joinsDefault := c.after.app(app).atDefault && !was.atDefault
-		leavesLoopback := old != nil && !slices.ContainsFunc(old, place.isPublic) && slices.ContainsFunc(gained, place.isPublic)
+		leavesLoopback := old != nil && !slices.ContainsFunc(old, entryPoint.isPublic) && slices.ContainsFunc(gained, entryPoint.isPublic)
 		backends, _ := c.before.count(append(c.before.appsBehind(app), app)...)
 		opens := c.before.Closed[app] != "" || backends > 0 && (joinsDefault || leavesLoopback)
 		if opens || !c.NamesPlaces || was.hasService {
@@ -126,21 +126,21 @@ func (c *comparison) compareListeners(app string) {
 func (c *comparison) noteStillAtDefault(app string) {
 	was, now := c.before.app(app), c.after.app(app)
 	if c.IsRemoval && was.hasService && !now.hasService && was.atDefault && now.atDefault && now.backends > 0 {
-		c.say(false, "the default listener still serves app %s; to take it off: edgeproxy service set %s --private", app, human.ShellQuote(app))
+		c.say(false, "the default listener still serves app %s; to take it off: edgeproxy service set %s --private", app, shellescape.Quote(app))
 	}
 }
 
-// areTakenOver reports whether services have all these places after the change.
-func (c *comparison) areTakenOver(places []place) bool {
+// areTakenOver reports whether services have all these entry points after the change.
+func (c *comparison) areTakenOver(places []entryPoint) bool {
 	if c.taken == nil {
-		c.taken = map[place]bool{}
+		c.taken = map[entryPoint]bool{}
 		for app, isChanged := range c.changed {
-			for _, p := range c.after.places(app) {
+			for _, p := range c.after.entryPoints(app) {
 				c.taken[p] = c.taken[p] || isChanged && !p.isDefault
 			}
 		}
 	}
-	return !slices.ContainsFunc(places, func(p place) bool { return !c.taken[p] })
+	return !slices.ContainsFunc(places, func(p entryPoint) bool { return !c.taken[p] })
 }
 
 // compareTLS warns if another program now ends TLS, or if the certificate may now be missing or untrusted.

@@ -27,13 +27,13 @@ func loginDifferences(site string, old, now *httproute.Decision) (all []effect) 
 // noteUncopiedHeaders adds a note for each route that loses the headers of a shorter path by its own login server.
 func (c *comparison) noteUncopiedHeaders(old, now *mesh.Service, oldTable *httproute.Table) {
 	for _, r := range now.Routes {
-		if own := r.OwnLoginServer(); own == nil || own.Headers != nil || old.Routes.Find(r.Place).LoginApp() != "" {
+		if own := r.OwnLoginServer(); own == nil || own.Headers != nil || old.Routes.Find(r.Pattern).LoginApp() != "" {
 			continue
 		}
 		for _, login := range oldTable.Match(r.Host, r.Sample()).Logins {
 			if inherited, ok := login.Proof.(*httproute.LoginServer); ok && inherited.Headers != nil {
 				c.say(false, "%s: the app no longer gets %s at %s; a route with its own --forward-auth needs its own --copy-headers",
-					now.App, join(inherited.Headers), r.Place)
+					now.App, join(inherited.Headers), r.Pattern)
 			}
 		}
 	}
@@ -57,7 +57,7 @@ func (c *comparison) compareUserHeaders() {
 	}
 	var sites, names []string
 	for site, passed := range dispatch.PassedHeaders(c.After, lost) {
-		if c.after.places(site) != nil {
+		if c.after.entryPoints(site) != nil {
 			sites, names = append(sites, site), append(names, passed...)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -86,10 +87,10 @@ func (s *state) mistakes(changed map[string]bool) (all []mistake) {
 		table := httproute.NewTable(v.Routes)
 		for _, r := range v.Routes {
 			if d := table.Match(r.Host, r.Sample()); r.Value("allow") != "" && d.AllowsNoClient() {
-				add("", "%s: route %s admits no client, because a client must also pass each --allow of a shorter path; widen that one", v.App, r.Place)
+				add("", "%s: route %s admits no client, because a client must also pass each --allow of a shorter path; widen that one", v.App, r.Pattern)
 			}
-			if !hasHost(v, r.Place) {
-				add("", "%s: route %s has no effect, because the service lacks that host; add it with --add-host", v.App, r.Place)
+			if !hasHost(v, r.Pattern) {
+				add("", "%s: route %s has no effect, because the service lacks that host; add it with --add-host", v.App, r.Pattern)
 			}
 		}
 	}
@@ -98,7 +99,7 @@ func (s *state) mistakes(changed map[string]bool) (all []mistake) {
 	}
 	for _, l := range meshwide.Lockouts(s.Snapshot, s.pop.Now) {
 		add("", "the rule that %s also refuses the programs of each machine at %s, the listener of app %s; to let them in: edgeproxy client allow %s --app %s",
-			ruleOf(*l.Rule), l.Listen, l.App, l.Client, human.ShellQuote(l.App))
+			ruleOf(*l.Rule), l.Listen, l.App, l.Client, shellescape.Quote(l.App))
 	}
 	for _, r := range s.ClientRules {
 		s.checkRule(r, add)
@@ -221,7 +222,7 @@ func (c *comparison) compareLimits(app string) {
 		}
 		if ids != nil {
 			c.say(false, "%s %d does not reach %s: a backend keeps its own limit; for each of them run: edgeproxy backend set %s %[1]s ''",
-				flag, to, join(ids), human.ShellQuote(ids[0]))
+				flag, to, join(ids), shellescape.Quote(ids[0]))
 		}
 	}
 	check("--hard", old.HardLimit, now.HardLimit, func(b *mesh.Backend) int64 { return b.HardLimit })

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/edgeproxy/edgeproxy/internal/human"
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 	"github.com/edgeproxy/edgeproxy/mesh/httproute"
@@ -30,11 +30,11 @@ func (c *comparison) comparePaths(app string) {
 	if now.Maintenance && !old.Maintenance {
 		c.noteOpenStreams(app, "go on during maintenance", appsWithClients(&old))
 	}
-	places := c.after.places(app)
+	places := c.after.entryPoints(app)
 	if places == nil {
 		return
 	}
-	oldTable, newTable, isNew := httproute.NewTable(old.Routes), httproute.NewTable(now.Routes), c.before.places(app) == nil
+	oldTable, newTable, isNew := httproute.NewTable(old.Routes), httproute.NewTable(now.Routes), c.before.entryPoints(app) == nil
 	for _, sentence := range httproute.Replacements(old.Routes, now.Routes) {
 		c.say(false, "%s: %s", app, sentence)
 	}
@@ -43,7 +43,7 @@ func (c *comparison) comparePaths(app string) {
 	c.noteUncopiedHeaders(&old, &now, oldTable)
 	var effects []effect
 	var withdrawn []string // the apps behind a login that refuses some of its earlier clients
-	paths := map[effect][]httproute.Place{}
+	paths := map[effect][]httproute.Pattern{}
 	for _, p := range samplePaths(&old, &now) {
 		path := p.Sample()
 		if !p.Exact && p.Endings == "" {
@@ -71,7 +71,7 @@ func (c *comparison) comparePaths(app string) {
 			if paths[e] == nil {
 				effects = append(effects, e)
 			}
-			if !slices.ContainsFunc(paths[e], func(outer httproute.Place) bool { return outer.Contains(p) }) {
+			if !slices.ContainsFunc(paths[e], func(outer httproute.Pattern) bool { return outer.Contains(p) }) {
 				paths[e] = append(paths[e], p)
 			}
 		}
@@ -91,7 +91,7 @@ func (c *comparison) comparePaths(app string) {
 func (c *comparison) noteOpenStreams(site, state string, apps []string) {
 	var commands []string
 	for _, app := range slices.Compact(slices.Sorted(slices.Values(apps))) {
-		commands = append(commands, "edgeproxy client end --all-pops --app "+human.ShellQuote(app))
+		commands = append(commands, "edgeproxy client end --all-pops --app "+shellescape.Quote(app))
 	}
 	if commands != nil {
 		c.say(false, "%s: open WebSockets and streams %s; to end them: %s", site, state, strings.Join(commands, "; "))
@@ -110,18 +110,18 @@ func appsWithClients(site *mesh.Service) []string {
 // noteOpenHosts adds a note for each route that newly restricts a path at only some hosts.
 func (c *comparison) noteOpenHosts(old, now *mesh.Service, newTable *httproute.Table) {
 	for _, r := range now.Routes {
-		if r.Host == "" || !r.Has(httproute.Closes) || old.Routes.Find(r.Place).Has(httproute.Closes) {
+		if r.Host == "" || !r.Has(httproute.Closes) || old.Routes.Find(r.Pattern).Has(httproute.Closes) {
 			continue
 		}
-		if open := openHosts(now, newTable, r.Place); open != nil {
+		if open := openHosts(now, newTable, r.Pattern); open != nil {
 			c.say(false, "%s: the path %s stays open at %s; to restrict it at all hosts, set the route without a host",
-				now.App, httproute.Place{Path: r.Path, Endings: r.Endings}, join(open))
+				now.App, httproute.Pattern{Path: r.Path, Endings: r.Endings}, join(open))
 		}
 	}
 }
 
 // openHosts returns the hosts of a site at which every client reaches what a route restricts at its own host.
-func openHosts(site *mesh.Service, table *httproute.Table, p httproute.Place) (open []string) {
+func openHosts(site *mesh.Service, table *httproute.Table, p httproute.Pattern) (open []string) {
 	own, hosts := table.Match(p.Host, p.Sample()), site.SNI
 	if len(hosts) == 0 {
 		hosts = []string{"*"}
@@ -142,36 +142,36 @@ func openHosts(site *mesh.Service, table *httproute.Table, p httproute.Place) (o
 
 // samplePaths returns a path for each group of requests that the routes of two versions of a service treat alike,
 // shorter ones first.
-func samplePaths(old, now *mesh.Service) (all []httproute.Place) {
+func samplePaths(old, now *mesh.Service) (all []httproute.Pattern) {
 	list, hosts := slices.Concat(old.Routes, now.Routes), []string{}
 	for _, r := range list {
-		if r.Host != "" && hasHost(now, r.Place) {
+		if r.Host != "" && hasHost(now, r.Pattern) {
 			hosts = append(hosts, r.Host)
 		}
 	}
 	if len(now.SNI) == 0 || slices.ContainsFunc(now.SNI, func(name string) bool {
-		return !slices.ContainsFunc(hosts, func(host string) bool { return httproute.Place{Host: host}.HasHost(name) })
+		return !slices.ContainsFunc(hosts, func(host string) bool { return httproute.Pattern{Host: host}.HasHost(name) })
 	}) {
 		hosts = append(hosts, "") // all names without routes of their own
 	}
 	for _, host := range slices.Compact(slices.Sorted(slices.Values(hosts))) {
-		all = append(all, httproute.Place{Host: host, Path: "/"})
+		all = append(all, httproute.Pattern{Host: host, Path: "/"})
 		for _, r := range list {
 			if r.HasHost(host) {
-				all = append(all, httproute.Place{Host: host, Path: r.Path, Exact: r.Exact, Endings: r.Endings}.EachEnding()...)
+				all = append(all, httproute.Pattern{Host: host, Path: r.Path, Exact: r.Exact, Endings: r.Endings}.EachEnding()...)
 			}
 		}
 	}
-	slices.SortFunc(all, func(a, b httproute.Place) int {
+	slices.SortFunc(all, func(a, b httproute.Pattern) int {
 		return cmp.Or(cmp.Compare(a.Host, b.Host), cmp.Compare(a.Path, b.Path), cmp.Compare(a.Endings, b.Endings), cmp.Compare(len(a.String()), len(b.String())))
 	})
 	return slices.Compact(all)
 }
 
 // hasHost reports whether clients of a service can ask for the host of a route.
-func hasHost(s *mesh.Service, p httproute.Place) bool {
+func hasHost(s *mesh.Service, p httproute.Pattern) bool {
 	return len(s.SNI) == 0 || slices.ContainsFunc(s.SNI, func(name string) bool {
-		return name == "*" || p.HasHost(name) || httproute.Place{Host: name}.HasHost(p.Host)
+		return name == "*" || p.HasHost(name) || httproute.Pattern{Host: name}.HasHost(p.Host)
 	})
 }
 
@@ -231,7 +231,7 @@ func (s *state) findBackend(way dispatch.Way, o *outcome) {
 	if s.app(way.Site.App).ignoresSplit && len(way.Site.Listen) == 0 {
 		o.remedy = "a listener for several apps ignores --to and --fallback, so give " + way.Site.App + " its own with --listen"
 	} else if all, _ := s.count(regular...); all == 0 {
-		o.missing, o.remedy = regular[0], "add one with --app "+human.ShellQuote(regular[0])
+		o.missing, o.remedy = regular[0], "add one with --app "+shellescape.Quote(regular[0])
 	}
 }
 

@@ -28,9 +28,9 @@ func (c *comparison) compareOpenedPaths(s *mesh.Service, oldTable, newTable *htt
 		isNew := now.Opened() != "" && now.Opened() != old.Opened()
 		if isNew && c.after.runsPHP(cmp.Or(now.To, s.App)) {
 			c.say(false, "%s: if %s is on disk, missing files there get 404, but its scripts run; "+
-				"for uploads, give *.php below it --status 404", s.App, r.Place)
+				"for uploads, give *.php below it --status 404", s.App, r.Pattern)
 			c.say(false, "%s: if %s is not on disk, it runs the whole PHP app, "+
-				"which may show any page there, as WordPress does for ?p=1", s.App, r.Place)
+				"which may show any page there, as WordPress does for ?p=1", s.App, r.Pattern)
 		}
 	}
 }

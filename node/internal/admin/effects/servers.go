@@ -95,19 +95,19 @@ func (c *comparison) opens(from, to string) bool {
 	if from == to || old == nil && !c.before.app(from).hasService && c.Before.Closed[from] == "" { // as when a misspelt app is corrected
 		return false
 	}
-	isDefault := func(p place) bool { return p.isDefault }
+	isDefault := func(p entryPoint) bool { return p.isDefault }
 	return slices.ContainsFunc(now, isDefault) && !slices.ContainsFunc(old, isDefault) ||
-		slices.ContainsFunc(now, place.isPublic) && !slices.ContainsFunc(old, place.isPublic)
+		slices.ContainsFunc(now, entryPoint.isPublic) && !slices.ContainsFunc(old, entryPoint.isPublic)
 }
 
 // entrances returns the places of an app, and those of the services that send clients to it.
-func (s *state) entrances(app string) []place {
+func (s *state) entrances(app string) []entryPoint {
 	if s.Closed[app] != "" {
 		return nil
 	}
-	all := s.places(app)
+	all := s.entryPoints(app)
 	for _, site := range dispatch.Senders(s.Snapshot, app) {
-		all = append(all, without(s.places(site), all)...)
+		all = append(all, without(s.entryPoints(site), all)...)
 	}
 	return all
 }

@@ -18,9 +18,9 @@ type state struct {
 	pop     POP
 	denials meshwide.Denials
 
-	owners    func() map[place]string // the app that gets the clients of a place
-	atDefault func() []string         // the apps that the default listener serves, sorted
-	splits    func() []string         // those of its services that have --to or --fallback, even without backends
+	owners    func() map[entryPoint]string // the app that gets the clients of a place
+	atDefault func() []string              // the apps that the default listener serves, sorted
+	splits    func() []string              // those of its services that have --to or --fallback, even without backends
 	counted   map[string]backendCounts
 }
 

@@ -72,7 +72,6 @@ func parse(text string) *File {
 
 // read adds the sections of one file.
 func (f *File) read(text string, aliases *yamldoc.Expander) {
-	text = strings.TrimPrefix(text, "\ufeff")
 	f.exported = strings.HasPrefix(text, exportMark)
 	root, err := yamldoc.Parse([]byte(text))
 	if root != nil {

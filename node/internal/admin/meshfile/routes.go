@@ -99,7 +99,7 @@ func (c *setting) routesIn(value any) httproute.List {
 func routesNode(list httproute.List) *yaml.Node {
 	all, byPlace := &yaml.Node{Kind: yaml.MappingNode}, list.Map()
 	for _, r := range list {
-		settings, values := &yaml.Node{Kind: yaml.MappingNode}, byPlace[r.Place.String()]
+		settings, values := &yaml.Node{Kind: yaml.MappingNode}, byPlace[r.Pattern.String()]
 		for _, s := range httproute.Settings {
 			value, isSet := values[s.Name]
 			if !isSet {
@@ -114,7 +114,7 @@ func routesNode(list httproute.List) *yaml.Node {
 			}
 			settings.Content = append(settings.Content, scalar(s.Name), n)
 		}
-		all.Content = append(all.Content, scalar(r.Place.String()), settings)
+		all.Content = append(all.Content, scalar(r.Pattern.String()), settings)
 	}
 	return all
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/internal/human"
@@ -60,7 +61,7 @@ func (s Services) snapshotOf(tx *sqlite.Tx) (*mesh.Snapshot, error) {
 func checkUnused(snap *mesh.Snapshot, app string) error {
 	if senders := dispatch.Senders(snap, app); len(senders) > 0 {
 		return fmt.Errorf("%w: the service %s uses app %s; first remove that route, --to or --fallback\nto see it: edgeproxy service show %s",
-			api.ErrConflict, senders[0], app, human.ShellQuote(senders[0]))
+			api.ErrConflict, senders[0], app, shellescape.Quote(senders[0]))
 	}
 	var registered []string
 	for b := range snap.OfApp(app) {
@@ -72,7 +73,7 @@ func checkUnused(snap *mesh.Snapshot, app string) error {
 		return fmt.Errorf("%w: agents register backends of app %s (%s), which would return without the service's restrictions\n"+
 			"first stop those agents or containers; if a backend stays, use \"edgeproxy backend remove\"\n"+
 			"to close the app at once: edgeproxy service set %s --private",
-			api.ErrConflict, app, human.List(registered, 5), human.ShellQuote(app))
+			api.ErrConflict, app, human.List(registered, 5), shellescape.Quote(app))
 	}
 	return nil
 }

@@ -142,10 +142,10 @@ func CheckRoutes(old, service *mesh.Service, force bool) error {
 // CheckExceptions returns an error if an exception from a rate limit comes to cover a login too.
 func CheckExceptions(old, service *mesh.Service, force bool) error {
 	for _, r := range service.Routes {
-		if clients := r.AccidentalExceptions(old.Routes.Find(r.Place)); clients != nil && !force {
+		if clients := r.AccidentalExceptions(old.Routes.Find(r.Pattern)); clients != nil && !force {
 			return &mesh.FieldError{Field: "routes", Message: fmt.Sprintf("clients from %s would skip the login of the route %s, "+
 				"because one exception covers its rate limit and its login; remove the exception, or give --force if they need no login",
-				human.List(clients, 5), r.Place)}
+				human.List(clients, 5), r.Pattern)}
 		}
 	}
 	return nil
@@ -168,7 +168,7 @@ func checkLoops(s *mesh.Service) error {
 		staysHere := host == "" || to.Scheme == "https" && to.Port() == "" && slices.Contains(s.SNI, host)
 		next := table.Match(cmp.Or(host, r.Host), cmp.Or(to.EscapedPath(), "/"))
 		if staysHere && next.Redirect == r.Value("redirect") && next.Prefix == strings.TrimSuffix(r.Path, "/") {
-			return fmt.Errorf("route %s also matches the URL that it redirects to, so browsers would loop: give the route a host, or --exact", r.Place)
+			return fmt.Errorf("route %s also matches the URL that it redirects to, so browsers would loop: give the route a host, or --exact", r.Pattern)
 		}
 	}
 	return nil

@@ -61,7 +61,7 @@ func appsOf(snap *mesh.Snapshot, service *mesh.Service) (all []api.ServiceApp) {
 	}
 	for _, w := range dispatch.All(snap, service) {
 		for _, app := range w.Apps {
-			all = append(all, api.ServiceApp{App: app.Name, Route: w.Route.Place.String(), Target: w.Target.App,
+			all = append(all, api.ServiceApp{App: app.Name, Route: w.Route.Pattern.String(), Target: w.Target.App,
 				Percent: 100 * float64(app.Parts) / mesh.AllParts, Fallback: app.IsFallback, Blocked: app.Cause})
 		}
 	}

@@ -1,7 +1,6 @@
 package certstore
 
 import (
-	"bytes"
 	"crypto"
 	"crypto/x509"
 	"encoding/base64"
@@ -13,6 +12,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/human"
 )
 
 const maxFileSize = 1 << 20 // a long chain has 10 KiB
@@ -71,7 +72,7 @@ func (f *file) read(path string) error {
 	if f.addCertificate(b) == nil || f.addKey(b) == nil { // DER
 		return nil
 	}
-	return f.parsePEM(string(bytes.ReplaceAll(b, []byte{0}, nil))) // without its zero bytes, UTF-16 is ASCII
+	return f.parsePEM(human.DecodeFile(string(b)))
 }
 
 // pemBlock matches a block wherever it stands. Package pem silently skips a block after a byte order mark,

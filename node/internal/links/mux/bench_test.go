@@ -18,8 +18,8 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// BenchmarkBulk measures the CPU seconds for each GB that a backend sends: through a tunnel, and
-// through a relay with TLS on both sides, which is the usual way without a tunnel.
+// BenchmarkBulk measures the CPU seconds for each GB that a backend sends: through a link, and
+// through a relay with TLS on both sides, which is the usual way without a link.
 func BenchmarkBulk(b *testing.B) {
 	const size = 1 << 30
 	config := selfSigned(b)

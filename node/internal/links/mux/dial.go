@@ -46,7 +46,7 @@ func (unansweredError) MaybeDelivered() {}
 // Dial connects to a backend through a peer. It returns when the backend has accepted the
 // connection. The connection has the methods CloseWrite and SetLinger of a *net.TCPConn. If the
 // link ends or is silent, or another process has taken over at the peer, Dial tries a new link.
-func (t *Tunnels) Dial(ctx context.Context, peer, backend string) (net.Conn, error) {
+func (t *Mux) Dial(ctx context.Context, peer, backend string) (net.Conn, error) {
 	return t.DialEarly(ctx, peer, backend, dialer.Early{})
 }
 
@@ -54,7 +54,7 @@ func (t *Tunnels) Dial(ctx context.Context, peer, backend string) (net.Conn, err
 //
 // If early.More has written and the peer does not answer, DialEarly waits a little beyond the deadline of ctx, or
 // until early.AnswerBy. No context ends that wait, but the end of the link does. It then returns an error with the method MaybeDelivered().
-func (t *Tunnels) DialEarly(ctx context.Context, peer, backend string, early dialer.Early) (net.Conn, error) {
+func (t *Mux) DialEarly(ctx context.Context, peer, backend string, early dialer.Early) (net.Conn, error) {
 	if len(early.First) > maxFirst {
 		return nil, fmt.Errorf("the early data (the client's first bytes) has %d bytes, the limit is %d", len(early.First), maxFirst)
 	}

@@ -15,7 +15,7 @@ import (
 )
 
 // becomesIdle waits until remote serves no connection. It returns false if that takes too long.
-func becomesIdle(remote *Tunnels) bool {
+func becomesIdle(remote *Mux) bool {
 	for end := time.Now().Add(20 * time.Second); remote.Active() > 0; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {
 			return false
@@ -48,16 +48,16 @@ func TestVanishedClients(t *testing.T) {
 		_, _ = io.WriteString(c, "question")
 		_ = c.CloseWrite()
 	}
-	reset := func(_ *Tunnels, c *clientConn) { _ = c.SetLinger(0); _ = c.Close() }
-	remotes := map[string]*Tunnels{}
+	reset := func(_ *Mux, c *clientConn) { _ = c.SetLinger(0); _ = c.Close() }
+	remotes := map[string]*Mux{}
 	for _, test := range []struct {
 		name   string
 		before func(*clientConn)
-		vanish func(*Tunnels, *clientConn)
+		vanish func(*Mux, *clientConn)
 	}{
 		{"reset while the backend reads nothing", sendUntilFull, reset},
 		{"reset after the client's end", closeWrite, reset},
-		{"POP ends after the client's end", closeWrite, func(local *Tunnels, _ *clientConn) { local.Close() }},
+		{"POP ends after the client's end", closeWrite, func(local *Mux, _ *clientConn) { local.Close() }},
 	} {
 		local, remote := pair(t, map[string]netip.AddrPort{"silent": silent})
 		c := dial(t, local, "silent")
@@ -86,7 +86,7 @@ func (c pausedConn) Read(b []byte) (int, error) {
 }
 
 // TestOutage checks that connections survive if no packet passes between the POPs for so long
-// that the link counts as silent. A TCP connection without a tunnel survives that too.
+// that the link counts as silent. A TCP connection without a link survives that too.
 func TestOutage(t *testing.T) {
 	needs.Slow(t)
 	t.Parallel()
@@ -114,9 +114,9 @@ func TestOutage(t *testing.T) {
 	}
 }
 
-// TestCloseFullTunnel checks that Close takes no longer than flushTimeout if the tunnel is full and
+// TestCloseFullLink checks that Close takes no longer than flushTimeout if the link is full and
 // the peer receives almost nothing.
-func TestCloseFullTunnel(t *testing.T) {
+func TestCloseFullLink(t *testing.T) {
 	testkit.InVirtualTime(t, func(t *testing.T) {
 		conn, peer := net.Pipe()
 		local := New(Config{Open: func(context.Context, string) (net.Conn, error) { return conn, nil }}, zerolog.Nop())

@@ -12,7 +12,7 @@ import (
 
 // awaitTurn waits at the overload gate of a backend. Before a wait it answers "connected", as the kernel does for a
 // connection in the listen queue. Otherwise the peer would count a connect timeout against the backend.
-func (t *Tunnels) awaitTurn(c *clientConn, to destination) (isAnswered bool, err error) {
+func (t *Mux) awaitTurn(c *clientConn, to destination) (isAnswered bool, err error) {
 	if t.cfg.Gate == nil {
 		return false, nil
 	}

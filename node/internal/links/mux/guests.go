@@ -9,7 +9,7 @@ import (
 )
 
 // serveGuest acknowledges a stream with dialer.GuestID, and passes it to Config.Host.
-func (t *Tunnels) serveGuest(c *clientConn) {
+func (t *Mux) serveGuest(c *clientConn) {
 	t.guests.Add(1)
 	defer t.guests.Add(-1)
 	defer c.Close()

@@ -29,12 +29,12 @@ func TestGuestGetsItsResponseAndThenTheErrorOfItsHost(t *testing.T) {
 func TestOnlyAnOrderlyCloseGivesAGuestUp(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		end       func(local *Tunnels, conn net.Conn)
+		end       func(local *Mux, conn net.Conn)
 		isGivenUp bool
 	}{
-		"close": {func(_ *Tunnels, conn net.Conn) { conn.Close() }, true},
-		"reset": {func(_ *Tunnels, conn net.Conn) { _ = conn.(dialer.Conn).SetLinger(0); conn.Close() }, false},
-		"half-close, and the end of the link": {func(local *Tunnels, conn net.Conn) {
+		"close": {func(_ *Mux, conn net.Conn) { conn.Close() }, true},
+		"reset": {func(_ *Mux, conn net.Conn) { _ = conn.(dialer.Conn).SetLinger(0); conn.Close() }, false},
+		"half-close, and the end of the link": {func(local *Mux, conn net.Conn) {
 			_ = conn.(dialer.Conn).CloseWrite()
 			local.allLinks()[0].end(dialer.ErrLinkEnded)
 		}, false},

@@ -27,15 +27,15 @@ var errSilent = errors.New("the other POP does not answer on the link")
 // The main connection carries small writes and all that controls the streams. Bulk connections
 // carry large writes. If one connection breaks, the link ends, because data may be lost.
 type link struct {
-	tunnels *Tunnels
+	links   *Mux
 	peer    *peer
 	id      uint32 // chosen by the side that has dialled
 	dialled bool   // by this side
 	main    *linkConn
 	ended   chan struct{}
 
-	outdated   bool      // set by Renew; Tunnels.mu guards it
-	isLost     bool      // its clients hold no slots, see updateSlots; Tunnels.mu guards it
+	outdated   bool      // set by Renew; Mux.mu guards it
+	isLost     bool      // its clients hold no slots, see updateSlots; Mux.mu guards it
 	outdatedAt time.Time // when Renew asked whether the link still works; mu guards it
 
 	mu             sync.Mutex  // also guards the connections and the streams
@@ -43,7 +43,7 @@ type link struct {
 	streams        map[uint32]*stream
 	quick, bulk    []*stream // streams with pieces to send, in the order of their turns
 	nextID         uint32
-	memory         int  // this link's part of Tunnels.memory
+	memory         int  // this link's part of Mux.memory
 	draining       bool // this side opens no more streams
 	closing        bool // this side serves no more streams
 	askedForWarmUp bool // this side has sent signalWarm
@@ -73,9 +73,9 @@ type linkConn struct {
 
 // newLink returns a link whose main connection is conn. It sends its hello; the caller starts to
 // read.
-func newLink(t *Tunnels, p *peer, conn net.Conn, id uint32, dialled bool) *link {
+func newLink(t *Mux, p *peer, conn net.Conn, id uint32, dialled bool) *link {
 	l := &link{
-		tunnels: t, peer: p, id: id, dialled: dialled, nextID: 2, streams: map[uint32]*stream{},
+		links: t, peer: p, id: id, dialled: dialled, nextID: 2, streams: map[uint32]*stream{},
 		ended:    make(chan struct{}),
 		activity: activity{rtt: assumedRTT, lastStream: time.Now(), lastCheck: time.Now()},
 	}
@@ -97,7 +97,7 @@ func (l *link) addConnLocked(conn net.Conn) *linkConn {
 	c := &linkConn{Conn: conn, batchSize: maxPiece, lastRead: time.Now()}
 	isBulk := l.main != nil
 	isLocal := isBulk && l.activity.rtt < sys.LocalRTT
-	if c.hasBBR = !isLocal && l.tunnels.preferBBR(conn); isLocal || isBulk && c.hasBBR {
+	if c.hasBBR = !isLocal && l.links.preferBBR(conn); isLocal || isBulk && c.hasBBR {
 		c.batchSize = maxWrite
 		sys.LimitUnsent(conn, maxUnsentBulk)
 	} else {

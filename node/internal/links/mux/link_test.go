@@ -117,7 +117,7 @@ func TestFirstClientWaitsForPeersLink(t *testing.T) {
 	})
 }
 
-func setNextID(t *Tunnels, id uint32) {
+func setNextID(t *Mux, id uint32) {
 	l := t.allLinks()[0]
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -43,7 +43,7 @@ func (m *memory) allowsWindow(size int) bool {
 
 func (l *link) chargeLocked(bytes int) {
 	l.memory += bytes
-	l.tunnels.memory.used.Add(int64(bytes))
+	l.links.memory.used.Add(int64(bytes))
 }
 
 func (s *stream) chargeLocked(bytes int) {
@@ -59,7 +59,7 @@ func (l *link) charge(bytes int) {
 }
 
 // enforceMemoryLimit frees memory until the limit holds. The caller must hold no lock.
-func (t *Tunnels) enforceMemoryLimit() {
+func (t *Mux) enforceMemoryLimit() {
 	m := &t.memory
 	if m.used.Load() <= m.limit {
 		return

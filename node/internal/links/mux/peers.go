@@ -19,7 +19,7 @@ const (
 	expectTimeout = 3 * time.Second // clients wait for a link that the peer is about to dial, also if their own dial fails
 )
 
-// peer is another POP. Tunnels.mu guards its fields, except for name and expectedUntil.
+// peer is another POP. Mux.mu guards its fields, except for name and expectedUntil.
 type peer struct {
 	name          string
 	links         []*link       // the oldest first
@@ -63,7 +63,7 @@ func (p *peer) wakeClientsLocked() {
 }
 
 // linkChanged is called when a link of p has begun or ceased to take streams.
-func (t *Tunnels) linkChanged(p *peer) {
+func (t *Mux) linkChanged(p *peer) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p.wakeClientsLocked()
@@ -72,7 +72,7 @@ func (t *Tunnels) linkChanged(p *peer) {
 	}
 }
 
-func (t *Tunnels) peerLocked(name string) *peer {
+func (t *Mux) peerLocked(name string) *peer {
 	if t.peers[name] == nil {
 		t.peers[name] = &peer{name: name, changed: make(chan struct{})}
 		if t.keptOpen != nil { // the peer keeps links open too; behind NAT its own is the only one
@@ -85,7 +85,7 @@ func (t *Tunnels) peerLocked(name string) *peer {
 // KeepOpen dials a link in the background to each of these peers that has no working one, and keeps
 // such links open without clients until a call leaves the peer out. Call it about once a second: it
 // also repeats dials that have failed.
-func (t *Tunnels) KeepOpen(peers []string) {
+func (t *Mux) KeepOpen(peers []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.keptOpen = append([]string{}, peers...)
@@ -96,7 +96,7 @@ func (t *Tunnels) KeepOpen(peers []string) {
 
 // Renew replaces the links with a peer, because the path to it has changed. It does not wait. The old
 // links get new clients only until a new one is warm, and close after their last client.
-func (t *Tunnels) Renew(peer string) {
+func (t *Mux) Renew(peer string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p := t.peerLocked(peer)
@@ -111,7 +111,7 @@ func (t *Tunnels) Renew(peer string) {
 
 // LinkID returns a number for the link that a new client of a peer would get, or 0 if there is none. A
 // caller that keeps connections for later requests stops using them when it changes, so that the old link can end.
-func (t *Tunnels) LinkID(peer string) uint32 {
+func (t *Mux) LinkID(peer string) uint32 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if p := t.peers[peer]; p != nil {
@@ -123,7 +123,7 @@ func (t *Tunnels) LinkID(peer string) uint32 {
 }
 
 // refreshLocked dials a link in the background if p has none that is good, unless it has just tried.
-func (t *Tunnels) refreshLocked(p *peer) {
+func (t *Mux) refreshLocked(p *peer) {
 	if t.retired || slices.ContainsFunc(p.links, func(l *link) bool { return !l.outdated && l.canOpen() }) {
 		return
 	}
@@ -138,7 +138,7 @@ func (t *Tunnels) refreshLocked(p *peer) {
 
 // awaitLink returns a link that takes streams. If there is none, it dials one, and takes the first
 // that either side opens.
-func (t *Tunnels) awaitLink(ctx context.Context, name string) (*link, error) {
+func (t *Mux) awaitLink(ctx context.Context, name string) (*link, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	p := t.peerLocked(name)
@@ -173,7 +173,7 @@ func (t *Tunnels) awaitLink(ctx context.Context, name string) (*link, error) {
 }
 
 // dialLocked dials a link in the background, unless a recent attempt is still running.
-func (t *Tunnels) dialLocked(p *peer) *dialAttempt {
+func (t *Mux) dialLocked(p *peer) *dialAttempt {
 	if last := p.lastDial; last != nil && !last.ended && time.Since(last.began) < redialAfter {
 		return last
 	}
@@ -198,7 +198,7 @@ func (t *Tunnels) dialLocked(p *peer) *dialAttempt {
 	return attempt
 }
 
-func (t *Tunnels) addLinkLocked(p *peer, conn net.Conn, id uint32, dialled bool) *link {
+func (t *Mux) addLinkLocked(p *peer, conn net.Conn, id uint32, dialled bool) *link {
 	l := newLink(t, p, conn, id, dialled)
 	p.links = append(p.links, l)
 	p.expectedUntil.Store(nil)
@@ -211,7 +211,7 @@ func (t *Tunnels) addLinkLocked(p *peer, conn net.Conn, id uint32, dialled bool)
 	return l
 }
 
-func (t *Tunnels) removeLink(l *link) {
+func (t *Mux) removeLink(l *link) {
 	t.log.Debug().Err(l.err).Str("peer", l.peer.name).Msg("link closed between this POP and another POP")
 	defer t.linkChanged(l.peer)
 	t.mu.Lock()
@@ -219,7 +219,7 @@ func (t *Tunnels) removeLink(l *link) {
 	l.peer.links = slices.DeleteFunc(l.peer.links, func(other *link) bool { return other == l })
 }
 
-func (t *Tunnels) allLinks() (all []*link) {
+func (t *Mux) allLinks() (all []*link) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, p := range t.peers {
@@ -230,7 +230,7 @@ func (t *Tunnels) allLinks() (all []*link) {
 
 // Serve serves a connection that a peer has opened with its Config.Open. It takes ownership of conn,
 // and returns when conn has ended.
-func (t *Tunnels) Serve(peer string, conn net.Conn) {
+func (t *Mux) Serve(peer string, conn net.Conn) {
 	l, c, err := t.accept(peer, conn)
 	if err != nil {
 		t.log.Debug().Err(err).Str("peer", peer).Msg("cannot accept a link from another POP")
@@ -241,7 +241,7 @@ func (t *Tunnels) Serve(peer string, conn net.Conn) {
 }
 
 // accept makes conn a new link or a bulk connection, as its first frame says.
-func (t *Tunnels) accept(name string, conn net.Conn) (*link, *linkConn, error) {
+func (t *Mux) accept(name string, conn net.Conn) (*link, *linkConn, error) {
 	if t.memory.isFull() {
 		return nil, nil, errMemory
 	}

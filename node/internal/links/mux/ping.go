@@ -7,7 +7,7 @@ import (
 )
 
 // Ping returns nil when a peer has answered on the link that a new client would get. It dials a link if there is none.
-func (t *Tunnels) Ping(ctx context.Context, peer string) error {
+func (t *Mux) Ping(ctx context.Context, peer string) error {
 	l, err := t.awaitLink(ctx, peer)
 	if err != nil {
 		return err
@@ -28,7 +28,7 @@ func (t *Tunnels) Ping(ctx context.Context, peer string) error {
 	return cmp.Or(l.err, ctx.Err())
 }
 
-// LinkID implements dialer.LinkConn. See Tunnels.LinkID.
+// LinkID implements dialer.LinkConn. See Mux.LinkID.
 func (c *clientConn) LinkID() uint32 { return c.link.id }
 
 // Ping implements dialer.LinkConn.

@@ -16,7 +16,7 @@ import (
 // line is the network between two POPs inside a synctest bubble. Each connection has the same delay
 // and a rate of its own.
 type line struct {
-	near, far *Tunnels // near dials; far is behind a firewall
+	near, far *Mux // near dials; far is behind a firewall
 	delay     time.Duration
 	rate      int // bytes per second
 
@@ -124,7 +124,7 @@ var testStreams atomic.Uint32
 
 // reaches reports whether from gets an answer through its link within two seconds. The answer is a
 // refusal, because the POPs of a line have no backends.
-func reaches(from *Tunnels, peer string) bool {
+func reaches(from *Mux, peer string) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
 	defer cancel()
 	_, err := from.Dial(ctx, peer, "x")

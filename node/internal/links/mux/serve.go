@@ -23,7 +23,7 @@ const (
 
 // serveClient connects one client to its backend, and copies data until the connection ends. The
 // caller has added it to t.active.
-func (t *Tunnels) serveClient(c *clientConn) {
+func (t *Mux) serveClient(c *clientConn) {
 	defer t.active.Add(-1)
 	defer c.slot.set(false)
 	id, err := t.readRequest(c)
@@ -48,14 +48,14 @@ func (t *Tunnels) serveClient(c *clientConn) {
 	t.removeRelayed(c)
 }
 
-func (t *Tunnels) addRelayed(c *clientConn, to destination) {
+func (t *Mux) addRelayed(c *clientConn, to destination) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.relayed[c] = to
 	c.slot.set(!c.link.isLost)
 }
 
-func (t *Tunnels) removeRelayed(c *clientConn) {
+func (t *Mux) removeRelayed(c *clientConn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.relayed, c)
@@ -71,7 +71,7 @@ type destination struct {
 }
 
 // EndAt resets the connections of other POPs' clients for which matches returns true. matches must be quick.
-func (t *Tunnels) EndAt(matches func(backend string, e mesh.Endpoint) bool) {
+func (t *Mux) EndAt(matches func(backend string, e mesh.Endpoint) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for c, to := range t.relayed {
@@ -86,14 +86,14 @@ func (t *Tunnels) EndAt(matches func(backend string, e mesh.Endpoint) bool) {
 }
 
 // Connecting reports whether clients of other POPs are still connecting to their backends. EndAt misses those.
-func (t *Tunnels) Connecting() bool {
+func (t *Mux) Connecting() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.active.Load()-t.guests.Load() > int64(len(t.relayed))
 }
 
 // Backends returns the backends to which other POPs' clients are connected.
-func (t *Tunnels) Backends() map[string]bool {
+func (t *Mux) Backends() map[string]bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	ids := map[string]bool{}
@@ -104,7 +104,7 @@ func (t *Tunnels) Backends() map[string]bool {
 }
 
 // readRequest returns the ID that a client asks for. It answers by itself if another process has taken over.
-func (t *Tunnels) readRequest(c *clientConn) (id string, err error) {
+func (t *Mux) readRequest(c *clientConn) (id string, err error) {
 	_ = c.SetReadDeadline(time.Now().Add(requestTimeout))
 	if id, err = readText(c); err != nil {
 		return "", err
@@ -118,7 +118,7 @@ func (t *Tunnels) readRequest(c *clientConn) (id string, err error) {
 }
 
 // connectBackend connects to the backend of a client, and sends the answer. If it cannot connect, the answer has the reason.
-func (t *Tunnels) connectBackend(c *clientConn, id string) (destination, error) {
+func (t *Mux) connectBackend(c *clientConn, id string) (destination, error) {
 	to, isAnswered, err := t.dialBackend(c, id)
 	if isAnswered {
 		return to, err
@@ -139,7 +139,7 @@ func (t *Tunnels) connectBackend(c *clientConn, id string) (destination, error) 
 }
 
 // dialBackend looks the backend up before a wait at its gate, so that a drain still serves the waiters.
-func (t *Tunnels) dialBackend(c *clientConn, id string) (to destination, isAnswered bool, err error) {
+func (t *Mux) dialBackend(c *clientConn, id string) (to destination, isAnswered bool, err error) {
 	if to, err = t.admit(c, id); err != nil {
 		return to, false, err
 	}
@@ -156,7 +156,7 @@ func (t *Tunnels) dialBackend(c *clientConn, id string) (to destination, isAnswe
 }
 
 // isServing reports whether new streams of a link are connected to backends.
-func (t *Tunnels) isServing(l *link) bool {
+func (t *Mux) isServing(l *link) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	l.mu.Lock()

@@ -13,7 +13,7 @@ import (
 // slotTimeout is the silence after which the clients of a link no longer count against hard limits.
 const slotTimeout = 10 * time.Second
 
-// heldSlot is the slot of a client at its backend. While the client is in Tunnels.relayed, Tunnels.mu guards it.
+// heldSlot is the slot of a client at its backend. While the client is in Mux.relayed, Mux.mu guards it.
 type heldSlot struct {
 	count  *route.LinkCount // nil if the client takes no slot
 	isHeld bool
@@ -32,7 +32,7 @@ func (s *heldSlot) set(held bool) {
 }
 
 // admit finds the backend that a request names, and takes a slot there. It returns dialer.ErrFull if there is none.
-func (t *Tunnels) admit(c *clientConn, request string) (to destination, err error) {
+func (t *Mux) admit(c *clientConn, request string) (to destination, err error) {
 	id, mayRefuse := strings.CutPrefix(request, dialer.SlotPrefix)
 	e, timeout, err := t.cfg.Endpoint(id)
 	if err != nil {
@@ -52,7 +52,7 @@ func (t *Tunnels) admit(c *clientConn, request string) (to destination, err erro
 
 // updateSlots frees the slots of a link that seems lost, and takes them again when it speaks. It cuts no connection.
 // silence is 0 unless an answer is overdue.
-func (t *Tunnels) updateSlots(l *link, silence time.Duration) {
+func (t *Mux) updateSlots(l *link, silence time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	isLost := silence >= slotTimeout || silence > 0 && l.isReplacedLocked()
@@ -67,7 +67,7 @@ func (t *Tunnels) updateSlots(l *link, silence time.Duration) {
 	}
 }
 
-// isReplacedLocked reports whether a newer link with the same peer works. It expects Tunnels.mu. A replaced link that
+// isReplacedLocked reports whether a newer link with the same peer works. It expects Mux.mu. A replaced link that
 // still speaks keeps its slots, because its clients are alive: they may belong to a process that drains.
 func (l *link) isReplacedLocked() bool {
 	newer := l.peer.links[slices.Index(l.peer.links, l)+1:]

@@ -46,7 +46,7 @@ type warmUp struct {
 
 // KeepWarm warms up the present and future links with these peers, until a call leaves the peer out. Name only the few
 // that have backends for this POP: each link costs 2.25 MB.
-func (t *Tunnels) KeepWarm(peers []string) {
+func (t *Mux) KeepWarm(peers []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.keptWarm = slices.Clone(peers)
@@ -58,7 +58,7 @@ func (t *Tunnels) KeepWarm(peers []string) {
 }
 
 // PeersWithoutBBR returns the peers with a link on a long line for which this POP's kernel has refused BBR.
-func (t *Tunnels) PeersWithoutBBR() (peers []string) {
+func (t *Mux) PeersWithoutBBR() (peers []string) {
 	for _, l := range t.allLinks() {
 		l.mu.Lock()
 		if l.isLongLocked() && !l.main.hasBBR {
@@ -120,9 +120,9 @@ func (l *link) warmUpLocked(c *linkConn, bytes int) {
 		return
 	}
 	w.ends = now.Add(warmRoundTrips * l.activity.rtt) // also without BBR, because the peer may have it
-	budget := l.tunnels.bulkWarmBudget
+	budget := l.links.bulkWarmBudget
 	if c == l.main {
-		budget = l.tunnels.warmBudget
+		budget = l.links.warmBudget
 	}
 	if c.hasBBR && budget.AllowN(now, more) {
 		w.left += more

@@ -66,11 +66,11 @@ func (l *link) watch() {
 	for {
 		select {
 		case <-l.ended:
-			l.tunnels.removeLink(l)
+			l.links.removeLink(l)
 			return
 		case <-timer.C:
 		}
-		idleLimit := l.tunnels.idleLimit(l)
+		idleLimit := l.links.idleLimit(l)
 		l.mu.Lock()
 		now, wasSilent := time.Now(), l.activity.silent
 		l.checkAnswersLocked(now)
@@ -86,10 +86,10 @@ func (l *link) watch() {
 		}
 		l.mu.Unlock()
 		if silent != wasSilent {
-			l.tunnels.linkChanged(l.peer)
+			l.links.linkChanged(l.peer)
 		}
 		if silent || wasSilent {
-			l.tunnels.updateSlots(l, silence)
+			l.links.updateSlots(l, silence)
 		}
 	}
 }
@@ -190,7 +190,7 @@ func (l *link) addBulkConnsLocked(n int) {
 func (l *link) dialBulkConn() (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), dialTimeout)
 	defer cancel()
-	conn, err := l.tunnels.cfg.Open(ctx, l.peer.name)
+	conn, err := l.links.cfg.Open(ctx, l.peer.name)
 	if err != nil {
 		return nil, err
 	}
@@ -249,7 +249,7 @@ func (l *link) closeIfIdle() {
 
 // idleLimit returns the time for which a link stays open without streams. Only links that this side
 // has dialled later count as its replacement, or two POPs that dial at once could close both links.
-func (t *Tunnels) idleLimit(l *link) time.Duration {
+func (t *Mux) idleLimit(l *link) time.Duration {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	later := l.peer.links[slices.Index(l.peer.links, l)+1:]

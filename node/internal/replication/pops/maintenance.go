@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/geo/steering"
@@ -37,7 +38,7 @@ func MaintenanceText(m mesh.Maintenance) string {
 func (p *POPs) Warnings() (all []api.Warning) {
 	for _, pop := range slices.Sorted(maps.Keys(p.router.Snapshot().Maintenance)) {
 		if m, out := p.Maintenance(pop); out {
-			all = append(all, api.Warning{Subject: pop, Text: "POP " + pop + " is " + MaintenanceText(m), Command: "edgeproxy pop enable " + human.ShellQuote(pop)})
+			all = append(all, api.Warning{Subject: pop, Text: "POP " + pop + " is " + MaintenanceText(m), Command: "edgeproxy pop enable " + shellescape.Quote(pop)})
 		}
 	}
 	return all

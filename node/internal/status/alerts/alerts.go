@@ -20,10 +20,10 @@ import (
 	"sync"
 	"time"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/gossip/poplist"
 	"github.com/edgeproxy/edgeproxy/gossip/questions"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/internal/loops"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/datalayer"
@@ -244,7 +244,7 @@ func (a *Alerts) merge(other schedule.Ledger) {
 func (a *Alerts) Failures() (all []api.Warning) {
 	for _, r := range a.currentRows().receivers {
 		if err := a.failure(r); err != nil {
-			all = append(all, api.Warning{Subject: r.Name, Command: "edgeproxy alert test " + human.ShellQuote(r.Name),
+			all = append(all, api.Warning{Subject: r.Name, Command: "edgeproxy alert test " + shellescape.Quote(r.Name),
 				Text: fmt.Sprintf("the alert %s is not delivered: %v", r.Name, err)})
 		}
 		if err := checkApps(r.Alert.Apps, a.cfg.Snapshot()); err != nil {

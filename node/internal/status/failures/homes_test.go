@@ -50,7 +50,7 @@ func (n *night) serveHome(site string) {
 func (n *night) count(o outcome.Outcome) { n.apps.Of("shop").Add(o, netip.IPv6Loopback()) }
 
 func (n *night) routeHome(service int, setting, value string) {
-	n.snap.Services[service].Routes = httproute.List{{Place: httproute.Place{Path: "/"}, Settings: map[string][]string{setting: {value}}}}
+	n.snap.Services[service].Routes = httproute.List{{Pattern: httproute.Pattern{Path: "/"}, Settings: map[string][]string{setting: {value}}}}
 }
 
 // expect lets time pass, and checks whether the home page is then down.

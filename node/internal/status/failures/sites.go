@@ -54,7 +54,7 @@ func isChosenByRule(snap *mesh.Snapshot, site, app string) bool {
 	})
 }
 
-func failsMostOfSite(o outcome.Outage) bool { return o.Place == outcome.Place{} && o.Failed > o.Served }
+func failsMostOfSite(o outcome.Outage) bool { return o.Part == outcome.Part{} && o.Failed > o.Served }
 
 // where names the first place. If that is a path, it adds the other paths.
 func where(all []outcome.Outage) string {

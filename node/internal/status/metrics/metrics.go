@@ -58,7 +58,7 @@ type Parts struct {
 	Outcomes      *failures.Monitor
 	Warnings      *warnings.Tracker
 	Overlay       *overlay.Overlay
-	Tunnels       *links.Tunnels
+	Links         *links.Links
 	Gates         *backlog.Gates
 	Registrations *registry.Counts
 	Rights        *meshwide.EscrowClient // nil without strict limits
@@ -226,7 +226,7 @@ func (c *collector) collect(out page) {
 	c.apps(out)
 	c.registry(out)
 	c.overlay(out)
-	c.tunnels(out)
+	c.links(out)
 	c.anycast(out)
 	c.dns(out)
 	if c.pop.Replication() != nil {

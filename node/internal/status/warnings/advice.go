@@ -3,9 +3,9 @@ package warnings
 import (
 	"fmt"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/geo"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -20,10 +20,10 @@ func Advice(snap *mesh.Snapshot, id string, set api.Patch, emptyRegion func(geo.
 	var all []string
 	if set.Healthy != nil && b.Healthy && replacesReplica(snap, id) {
 		all = append(all, "this row replaces a replica, so it has its own limits and does not follow DNS; "+
-			"to put the replica back, run: edgeproxy backend remove "+human.ShellQuote(id))
+			"to put the replica back, run: edgeproxy backend remove "+shellescape.Quote(id))
 	}
 	if set.Weight != nil && b.Weight == 0 {
-		all = append(all, "weight 0 counts as 1; to stop new clients, run: edgeproxy backend drain "+human.ShellQuote(id))
+		all = append(all, "weight 0 counts as 1; to stop new clients, run: edgeproxy backend drain "+shellescape.Quote(id))
 	}
 	if set.Weight != nil {
 		all = append(all, weightAdvice(snap, b)...)
@@ -32,7 +32,7 @@ func Advice(snap *mesh.Snapshot, id string, set api.Patch, emptyRegion func(geo.
 		all = append(all, fmt.Sprintf("region %s has no POP, no country and no position, so the backend counts as far from every client: is the region misspelt?", b.Region))
 	}
 	if own := snap.Self.Region; set.Region != nil && b.At == snap.Self.Node && b.Region == own.Parent() && b.Region != own {
-		all = append(all, fmt.Sprintf("the backend's POP is in region %s, and prefers the backend only if it has the same region: edgeproxy backend set %s --region %s", own, human.ShellQuote(id), own))
+		all = append(all, fmt.Sprintf("the backend's POP is in region %s, and prefers the backend only if it has the same region: edgeproxy backend set %s --region %s", own, shellescape.Quote(id), own))
 	}
 	return all
 }

@@ -3,8 +3,8 @@ package warnings
 import (
 	"fmt"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -14,7 +14,7 @@ func affinityQueues(v *view) (all []api.Warning) {
 		remedy, command := "set --hard to the number of each backend's workers", setCommand(v.snap, q.Busy)+" --hard WORKERS"
 		if !q.ByCookie && v.snap.Service(q.Service).AffinityKey == "" { // a cookie has no TTL, and keys need theirs
 			remedy = "if the app needs no sticky sessions, set --affinity-ttl 0; otherwise " + remedy
-			command = "edgeproxy service set " + human.ShellQuote(q.Service) + " --affinity-ttl 0"
+			command = "edgeproxy service set " + shellescape.Quote(q.Service) + " --affinity-ttl 0"
 		}
 		all = append(all, api.Warning{App: q.Service, Command: command, Text: fmt.Sprintf(text, q.Service, q.Busy, q.AtBusy, q.Idle, q.AtIdle, remedy)})
 	}

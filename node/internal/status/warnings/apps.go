@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/certs"
 	"github.com/edgeproxy/edgeproxy/node/internal/dns"
@@ -229,7 +229,7 @@ func forwardedHeaders(v *view) (all []api.Warning) {
 			all = append(all, api.Warning{App: s.App, Severity: risk, Text: "the default listener relays app " + s.App + " as plain TCP, so clients of that listener can forge X-Forwarded-For; " +
 				"give the app's service a --listen address, and do not start the POP with --app '*', which puts all apps on the default listener"})
 		case s.HTTP == "" && s.Mode == mesh.TLSTerminate && slices.Contains(v.HTTPClients, s.App):
-			all = append(all, api.Warning{App: s.App, Command: "edgeproxy service set " + human.ShellQuote(s.App) + " --http",
+			all = append(all, api.Warning{App: s.App, Command: "edgeproxy service set " + shellescape.Quote(s.App) + " --http",
 				Text: "the clients of app " + s.App + " speak HTTP, but without --http the app cannot see their addresses or that they use HTTPS; if that is intended, set --alpn http/1.1"})
 		}
 	}

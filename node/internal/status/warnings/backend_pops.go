@@ -5,10 +5,10 @@ import (
 	"net/netip"
 	"slices"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/gossip/poplist"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -33,7 +33,7 @@ func strandedBackends(v *view) []api.Warning {
 	}
 	text := "these backends are behind a POP that is not in the mesh: " + Names(names) +
 		"; unless a new machine will join under that name, remove them, or give them another --pop"
-	return append(all, api.Warning{Text: text, Command: "edgeproxy backend remove " + human.ShellQuote(last)})
+	return append(all, api.Warning{Text: text, Command: "edgeproxy backend remove " + shellescape.Quote(last)})
 }
 
 // emptyRegions warns of each of these regions that has no live POP. A POP that is joining may be in any region.
@@ -67,7 +67,7 @@ func backendsWithoutPOP(v *view) (all []api.Warning) {
 		return all
 	}
 	text := "a backend has no --pop, so each POP connects to its own machine for a loopback address; set the POP that reaches " + Names(ids)
-	return append(all, api.Warning{Text: text, Command: "edgeproxy backend set " + human.ShellQuote(ids[0]) + " --pop " + v.Self})
+	return append(all, api.Warning{Text: text, Command: "edgeproxy backend set " + shellescape.Quote(ids[0]) + " --pop " + v.Self})
 }
 
 func isServerWithoutPOP(b *mesh.Backend) bool { return b.At == "" && b.Files == "" && !b.Deleted }
@@ -93,7 +93,7 @@ func needsRegion(b *mesh.Backend, isShared func(netip.Addr) bool) bool {
 const forgottenRegion = "a private address and no --pop, so a POP of another region may reach another app there"
 
 func setRegionCommand(id string, region geo.Region) string {
-	return "edgeproxy backend set " + human.ShellQuote(id) + " --pop " + mesh.ReachOfRegion(region)
+	return "edgeproxy backend set " + shellescape.Quote(id) + " --pop " + mesh.ReachOfRegion(region)
 }
 
 func privateWithoutPOP(v *view) (all []api.Warning) {

@@ -16,7 +16,7 @@ import (
 // way is a way to an app, with its protection.
 type way struct {
 	dispatch.Way
-	guards []httproute.Place // the restricted paths on this way, as the app sees them; "/" if the whole way is restricted
+	guards []httproute.Pattern // the restricted paths on this way, as the app sees them; "/" if the whole way is restricted
 }
 
 // protection is a kind of setting that another way to an app can lack.
@@ -64,15 +64,15 @@ func waysToApps(snap *mesh.Snapshot, p protection) map[string][]way {
 }
 
 // guardsOn returns way.guards for a route of a service. table is nil if no route has the protection.
-func (p protection) guardsOn(s *mesh.Service, table *httproute.Table, via httproute.Route) (guards []httproute.Place) {
+func (p protection) guardsOn(s *mesh.Service, table *httproute.Table, via httproute.Route) (guards []httproute.Pattern) {
 	if table == nil {
 		return nil
 	}
 	if d := table.Match(via.Host, cmp.Or(via.Path, "/*")); p.covers(&d) {
-		return []httproute.Place{{Path: cmp.Or(via.Value("rewrite"), "/")}}
+		return []httproute.Pattern{{Path: cmp.Or(via.Value("rewrite"), "/")}}
 	}
 	for _, r := range s.Routes {
-		guard := httproute.Place{Path: r.Path, Endings: r.Endings}
+		guard := httproute.Pattern{Path: r.Path, Endings: r.Endings}
 		if r.Endings != "" && via.Path != "" && isWithin(r.Path, via.Path) { // it holds below longer routes
 			guard.Path = via.Path
 		}
@@ -95,19 +95,19 @@ func isWithin(outer, inner string) bool {
 }
 
 // exposes reports whether a client of the way can reach a place of the app that is guarded elsewhere.
-func (w way) exposes(guarded httproute.Place) bool {
+func (w way) exposes(guarded httproute.Pattern) bool {
 	top := cmp.Or(w.Route.NewPrefix(), w.Route.Path, "/")
 	isOnePath := w.Route.Exact && w.Route.Value("rewrite") != ""
 	reached := guarded
 	switch isInside := isWithin(guarded.Path, top); {
 	case isInside && (guarded.Endings == "" || slices.ContainsFunc(strings.Split(top, "/"), guarded.HasEnding)):
-		reached = httproute.Place{Path: top}
+		reached = httproute.Pattern{Path: top}
 	case isOnePath, !isInside && !isWithin(top, guarded.Path):
 		return false
 	case isInside:
 		reached.Path = top
 	}
-	return !slices.ContainsFunc(w.guards, func(own httproute.Place) bool { return own.Contains(reached) })
+	return !slices.ContainsFunc(w.guards, func(own httproute.Pattern) bool { return own.Contains(reached) })
 }
 
 // Bypasses returns a warning for each way to an app that lacks the restrictions of another one. Two ways within one
@@ -141,21 +141,21 @@ func (p protection) bypasses(snap *mesh.Snapshot) (all []api.Warning) {
 	return all
 }
 
-// guardedPlace is a protected place of an app.
-type guardedPlace struct {
-	place httproute.Place
+// guardedPattern is a protected path of an app.
+type guardedPattern struct {
+	place httproute.Pattern
 	ways  []*way // that protect it
 }
 
 // distinctGuards returns the places that the ways protect, without duplicates. Many sites of one app mostly protect the same few.
-func distinctGuards(list []way) (all []guardedPlace) {
-	positions := map[httproute.Place]int{}
+func distinctGuards(list []way) (all []guardedPattern) {
+	positions := map[httproute.Pattern]int{}
 	for i := range list {
 		for _, place := range list[i].guards {
 			at, isKnown := positions[place]
 			if !isKnown {
 				at, positions[place] = len(all), len(all)
-				all = append(all, guardedPlace{place: place})
+				all = append(all, guardedPattern{place: place})
 			}
 			all[at].ways = append(all[at].ways, &list[i])
 		}
@@ -164,9 +164,9 @@ func distinctGuards(list []way) (all []guardedPlace) {
 }
 
 // firstBypassed returns a place that the way exposes, and another way that protects it.
-func (w way) firstBypassed(guards []guardedPlace) (_ httproute.Place, other *way, found bool) {
+func (w way) firstBypassed(guards []guardedPattern) (_ httproute.Pattern, other *way, found bool) {
 	isOther := func(other *way) bool {
-		changesPath := other.Route.Place != w.Route.Place && w.Route.NewPrefix() != ""
+		changesPath := other.Route.Pattern != w.Route.Pattern && w.Route.NewPrefix() != ""
 		return other.Site != w.Site || changesPath
 	}
 	for _, g := range guards {
@@ -177,7 +177,7 @@ func (w way) firstBypassed(guards []guardedPlace) (_ httproute.Place, other *way
 			return g.place, g.ways[i], true
 		}
 	}
-	return httproute.Place{}, nil, false
+	return httproute.Pattern{}, nil, false
 }
 
 // maxListedBypasses limits the warnings about one app. One restricted path can make each of a thousand sites a bypass.

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/failures"
 	"github.com/edgeproxy/edgeproxy/proxy/outcome"
 	"github.com/edgeproxy/edgeproxy/proxy/route/outlier"
@@ -63,7 +63,7 @@ func withRequests(v *view, app, filter, command string) string {
 	if !getsRequests(v, app) {
 		return command
 	}
-	return fmt.Sprintf("%s\nedgeproxy requests --app %s %s --since 15m", command, human.ShellQuote(cmp.Or(v.snap.NamedBy[app], app)), filter)
+	return fmt.Sprintf("%s\nedgeproxy requests --app %s %s --since 15m", command, shellescape.Quote(cmp.Or(v.snap.NamedBy[app], app)), filter)
 }
 
 // failingClients returns one warning for each app, with the reason of the POP at which most clients fail. The
@@ -116,7 +116,7 @@ func failingBackends(v *view) []api.Warning {
 		if b.Reason == outcome.Closed {
 			cause = "it breaks their connections without an answer, so it is now the last choice"
 		}
-		all = append(all, api.Warning{App: b.App, Subject: b.ID, Command: withRequests(v, b.App, "--backend "+human.ShellQuote(b.ID), drainCommand(v.snap, b.ID)),
+		all = append(all, api.Warning{App: b.App, Subject: b.ID, Command: withRequests(v, b.App, "--backend "+shellescape.Quote(b.ID), drainCommand(v.snap, b.ID)),
 			Text: fmt.Sprintf("%s: the backend %s fails most of its clients, while others serve: %s", cmp.Or(b.App, "(no app)"), b.ID, cause)})
 	}
 	return all

@@ -5,9 +5,9 @@ import (
 	"sync"
 	"time"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/geo"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 )
@@ -51,7 +51,7 @@ func (f *farRequests) advice(v *view) (all []api.Warning) {
 	for service, c := range f.counts {
 		if v.now.Before(c.lastsUntil) && mayAdviseRegionalQueues(v, service) {
 			all = append(all, api.Warning{App: service, Text: fmt.Sprintf(text, service, v.Self, c.percent),
-				Command: "edgeproxy service set " + human.ShellQuote(service) + " --regional-queues"})
+				Command: "edgeproxy service set " + shellescape.Quote(service) + " --regional-queues"})
 		}
 	}
 	return all

@@ -49,7 +49,7 @@ func authorityWarnings(site string, r httproute.Route, now time.Time) (all []api
 			w.Severity = outage
 		}
 		w.Text = fmt.Sprintf("%s: the authority %s of the route %s %s on %s, and its clients get 403 from then on; replace it with --client-ca",
-			site, name, r.Place, verb, expiry.UTC().Format(time.DateOnly))
+			site, name, r.Pattern, verb, expiry.UTC().Format(time.DateOnly))
 		all = append(all, w)
 	}
 	return all

@@ -8,9 +8,9 @@ import (
 	"slices"
 	"strings"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/health/monitor"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/failures"
 	"github.com/edgeproxy/edgeproxy/proxy/outcome"
@@ -59,9 +59,9 @@ func (v *view) hasOutage(b *mesh.Backend) bool {
 
 // checkCommand returns the command that checks a page. It changes the service if the backend has its check from there.
 func checkCommand(snap *mesh.Snapshot, m monitor.Missed, page outcome.FailedPage) string {
-	b, check := m.Backend, human.ShellQuote(checkOfPage(snap, m, page).String())
+	b, check := m.Backend, shellescape.Quote(checkOfPage(snap, m, page).String())
 	if service, exists := snap.BackendService(b.App); exists && reflect.DeepEqual(b.Check, service.Check) {
-		return fmt.Sprintf("edgeproxy service set %s --health-check %s", human.ShellQuote(service.App), check)
+		return fmt.Sprintf("edgeproxy service set %s --health-check %s", shellescape.Quote(service.App), check)
 	}
 	return setCommand(snap, b.ID) + " --health-check " + check
 }

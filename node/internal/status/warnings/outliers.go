@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/proxy/requestlog"
 	"github.com/edgeproxy/edgeproxy/proxy/route/outlier"
 )
@@ -16,7 +16,7 @@ func ejectedBackends(v *view) (all []api.Warning) {
 	for _, e := range v.Outliers {
 		id := e.Backend.ID
 		all = append(all, api.Warning{Severity: risk, App: e.Backend.App, Subject: id, Since: e.Since.UTC(),
-			Command: withRequests(v, e.Backend.App, "--backend "+human.ShellQuote(id), "edgeproxy backend list"),
+			Command: withRequests(v, e.Backend.App, "--backend "+shellescape.Quote(id), "edgeproxy backend list"),
 			Text:    fmt.Sprintf("%s: the backend %s is ejected: %s; other backends get its clients until it works again", cmp.Or(e.Backend.App, "(no app)"), id, e.Why())})
 	}
 	return all
@@ -33,7 +33,7 @@ func avoidedBackends(v *view) (all []api.Warning) {
 		subject := fmt.Sprintf("%s: the backend %s ", b.App, b.ID)
 		w := api.Warning{App: b.App, Subject: b.ID, Since: f.Since.UTC(),
 			Text: subject + requestlog.Escape(f.String()), PathlessText: subject + f.WithoutPaths().String()}
-		w.Command = withRequests(v, b.App, "--backend "+human.ShellQuote(b.ID), "edgeproxy backend list")
+		w.Command = withRequests(v, b.App, "--backend "+shellescape.Quote(b.ID), "edgeproxy backend list")
 		if !f.IsLasting {
 			w.Severity = advice
 		}
@@ -57,7 +57,7 @@ func misleadingBackends(v *view) (all []api.Warning) {
 		"let it admit the user agent edgeproxy-health"
 	for _, m := range v.Misleading {
 		all = append(all, api.Warning{App: m.App, Subject: m.ID, Text: fmt.Sprintf(text, m.App, m.ID, m.Cause),
-			Command: "edgeproxy service accept " + human.ShellQuote(m.Site) + "  # afterwards, to try again at once"})
+			Command: "edgeproxy service accept " + shellescape.Quote(m.Site) + "  # afterwards, to try again at once"})
 	}
 	return all
 }

@@ -7,11 +7,11 @@ import (
 	"strings"
 	"time"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/gossip/poplist"
 	"github.com/edgeproxy/edgeproxy/gossip/poptags"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -59,7 +59,7 @@ func partWarning(a, b poplist.POP, gap string, snap *mesh.Snapshot) api.Warning 
 		switch region := regions[backend.At]; {
 		case backend.Region != a.Region || backend.Deleted:
 		case region != "" && len(commands) < maxCommands:
-			commands = append(commands, fmt.Sprintf("edgeproxy backend set %s --region %s", human.ShellQuote(backend.ID), region))
+			commands = append(commands, fmt.Sprintf("edgeproxy backend set %s --region %s", shellescape.Quote(backend.ID), region))
 		default:
 			more = append(more, backend.ID)
 		}

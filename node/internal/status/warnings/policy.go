@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -115,7 +115,7 @@ func PolicyMistakes(snap *mesh.Snapshot, service string) (all []PolicyMistake) {
 		case a.Cause != "":
 			add("", "app %s gets no clients from this service: %s", app, a.Block)
 		case !snap.Backends.Where(mesh.Existing).HasApp(app):
-			add(app, "app %s has no backends; add one with --app %s, or correct --to or --fallback", app, human.ShellQuote(app))
+			add(app, "app %s has no backends; add one with --app %s, or correct --to or --fallback", app, shellescape.Quote(app))
 		}
 	}
 	return all

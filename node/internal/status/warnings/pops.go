@@ -9,11 +9,11 @@ import (
 	"strings"
 	"time"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/geo/steering"
 	"github.com/edgeproxy/edgeproxy/gossip/poplist"
 	"github.com/edgeproxy/edgeproxy/gossip/poptags"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -70,7 +70,7 @@ func incompleteExpulsion(v *view) []api.Warning {
 	}
 	command, names := "edgeproxy pop expel", strings.Join(v.Expelling, ", ")
 	for _, name := range v.Expelling {
-		command += " " + human.ShellQuote(name)
+		command += " " + shellescape.Quote(name)
 	}
 	return []api.Warning{{Subject: names, Text: "the expulsion of " + names + " is incomplete: the old cluster key still works", Command: command}}
 }

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"sync"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 )
@@ -175,5 +175,5 @@ func MixWarning(mixed []string, changed string) api.Warning {
 }
 
 func listenCommand(app string) string {
-	return "edgeproxy service set " + human.ShellQuote(app) + " --listen :PORT"
+	return "edgeproxy service set " + shellescape.Quote(app) + " --listen :PORT"
 }

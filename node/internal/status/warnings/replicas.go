@@ -3,8 +3,8 @@ package warnings
 import (
 	"fmt"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -12,7 +12,7 @@ import (
 func SpreadAdvice(unspread []mesh.Backend) (all []api.Warning) {
 	for _, b := range unspread {
 		if isInUse(&b) && b.Checks != mesh.ChecksPrimary {
-			all = append(all, api.Warning{App: b.App, Subject: b.ID, Command: "edgeproxy backend set " + human.ShellQuote(b.ID) + " --spread",
+			all = append(all, api.Warning{App: b.App, Subject: b.ID, Command: "edgeproxy backend set " + shellescape.Quote(b.ID) + " --spread",
 				Text: fmt.Sprintf("the name %s has several addresses, and the backend %s uses only one; if they are replicas, --spread uses all", b.Host, b.ID)})
 		}
 	}
@@ -23,9 +23,9 @@ func SpreadAdvice(unspread []mesh.Backend) (all []api.Warning) {
 // open connections still count.
 func TakeOutCommand(b *mesh.Backend) string {
 	command := fmt.Sprintf("edgeproxy backend add %s --app %s --region %s --addr %s",
-		human.ShellQuote(b.ID), human.ShellQuote(b.App), b.Region, human.ShellQuote(b.Addr.String()))
+		shellescape.Quote(b.ID), shellescape.Quote(b.App), b.Region, shellescape.Quote(b.Addr.String()))
 	if b.At != "" {
-		command += " --pop " + human.ShellQuote(b.At)
+		command += " --pop " + shellescape.Quote(b.At)
 	}
 	return command + " --disabled"
 }
@@ -35,7 +35,7 @@ func drainCommand(snap *mesh.Snapshot, id string) string {
 	if b, ok := snap.Backend(id); ok && b.Row != "" {
 		return TakeOutCommand(b)
 	}
-	return "edgeproxy backend drain " + human.ShellQuote(id)
+	return "edgeproxy backend drain " + shellescape.Quote(id)
 }
 
 // setCommand returns the start of the command that changes a backend, or the row of a replica.
@@ -43,7 +43,7 @@ func setCommand(snap *mesh.Snapshot, id string) string {
 	if b, ok := snap.Backend(id); ok && b.Row != "" {
 		id = b.Row
 	}
-	return "edgeproxy backend set " + human.ShellQuote(id)
+	return "edgeproxy backend set " + shellescape.Quote(id)
 }
 
 // replacesReplica reports whether a row has the id of another row's replica.

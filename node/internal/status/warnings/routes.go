@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -40,7 +40,7 @@ func lostUpdates(v *view) (all []api.Warning) {
 			continue
 		}
 		w := api.Warning{App: n.App, Subject: n.Removed.String(), Since: time.UnixMilli(n.Found).UTC(), Text: n.Text,
-			Command: "edgeproxy history --id " + human.ShellQuote(n.RemovedID())}
+			Command: "edgeproxy history --id " + shellescape.Quote(n.RemovedID())}
 		if n.Removed.Table == "client_rules" { // its id can be a client's address, which the role read must not see
 			w.Subject, w.Text, w.Command = "client rules of "+n.Subject(), n.Subject()+": "+n.Text, "edgeproxy history"
 		}
@@ -78,7 +78,7 @@ func sitesInMaintenance(v *view) (all []api.Warning) {
 			if s.MaintenanceExcept != nil {
 				text += " except to " + Names(s.MaintenanceExcept)
 			}
-			all = append(all, api.Warning{App: s.App, Text: text, Command: "edgeproxy service set " + human.ShellQuote(s.App) + " --maintenance=false"})
+			all = append(all, api.Warning{App: s.App, Text: text, Command: "edgeproxy service set " + shellescape.Quote(s.App) + " --maintenance=false"})
 		}
 	}
 	return all

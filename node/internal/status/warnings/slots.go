@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -77,7 +77,7 @@ func streamsWarning(snap *mesh.Snapshot, app string, o route.StreamSum) api.Warn
 		return api.Warning{App: app, Command: "edgeproxy backend list",
 			Text: text + "--free-streams does not reach streams from before an upgrade, so raise --hard until they have ended"}
 	}
-	return api.Warning{App: app, Command: "edgeproxy service set " + human.ShellQuote(app) + " --free-streams",
+	return api.Warning{App: app, Command: "edgeproxy service set " + shellescape.Quote(app) + " --free-streams",
 		Text: text + "if they need no worker, as in Node or Go, set --free-streams; otherwise add workers and raise --hard"}
 }
 

@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/geo/steering"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 )
 
 // ReportsOverdue is the time without a report after which a live POP is named. Reports are at most 4 s apart.
@@ -32,7 +32,7 @@ func reportsMissing(v *view) []api.Warning {
 func unheardRemedy(v *view, pops []string) string {
 	if i := slices.IndexFunc(pops, func(name string) bool { return slices.Contains(v.RejectedKeys, name) }); i >= 0 {
 		return fmt.Sprintf("the name %s is bound to another key: if its machine was replaced, stop the new POP, "+
-			`run "edgeproxy pop forget %s", and start it again`, pops[i], human.ShellQuote(pops[i]))
+			`run "edgeproxy pop forget %s", and start it again`, pops[i], shellescape.Quote(pops[i]))
 	}
 	if v.Rejection != "" {
 		return v.Self + " is rejected by " + v.Rejection

@@ -6,8 +6,8 @@ import (
 	"maps"
 	"time"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 	"github.com/edgeproxy/edgeproxy/node/internal/meshwide"
@@ -28,7 +28,7 @@ func Unusable(snap *mesh.Snapshot, d DefaultListener, now time.Time) map[string]
 		case first.Cause != "" && e.Site.HTTP != "" && dispatch.Maintenance(snap, e.Site, e.Target) != nil:
 			all[app] = api.Warning{} // its clients get the page for maintenance
 		case first.Cause != "":
-			all[app] = api.Warning{Help: "no-backend", Command: "edgeproxy service show " + human.ShellQuote(e.Site.App),
+			all[app] = api.Warning{Help: "no-backend", Command: "edgeproxy service show " + shellescape.Quote(e.Site.App),
 				Text: fmt.Sprintf("clients of %s are not served: %s", e.Way, first.Block)}
 		default:
 			all[app] = api.Warning{Help: "no-backend", Text: fmt.Sprintf("app %q has no backend in use, so clients of %s are not served; "+
@@ -97,7 +97,7 @@ func addListener(all map[string]entrance, snap *mesh.Snapshot, s *mesh.Service, 
 func deniedWarning(app, place string, rule *mesh.ClientRule) api.Warning {
 	command := "edgeproxy client forget " + rule.Clients.String()
 	if rule.App != "" {
-		command += " --app " + human.ShellQuote(rule.App)
+		command += " --app " + shellescape.Quote(rule.App)
 	}
 	if app != "" {
 		place = "app " + app
@@ -126,7 +126,7 @@ func Openings(snap *mesh.Snapshot, now time.Time) (all []api.Warning) {
 			clients = append(clients, c.String())
 		}
 		all = append(all, api.Warning{App: o.App, Text: fmt.Sprintf("app %s denies all clients, but a rule without --app opens it to %s; "+
-			"give that rule the app that it is meant for, or close it again: edgeproxy client deny %s --app %s", o.App, Names(clients), clients[0], human.ShellQuote(o.App))})
+			"give that rule the app that it is meant for, or close it again: edgeproxy client deny %s --app %s", o.App, Names(clients), clients[0], shellescape.Quote(o.App))})
 	}
 	return all
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -70,7 +71,7 @@ func failureText(v *view, f failures.Failure, pops []string) string {
 }
 
 func failureCommand(v *view, f failures.Failure) string {
-	app, filter := human.ShellQuote(f.App), cmp.Or(refusalFilters[f.Reason], "--failed")
+	app, filter := shellescape.Quote(f.App), cmp.Or(refusalFilters[f.Reason], "--failed")
 	command := cmp.Or(failureCommands[f.Reason], "edgeproxy probe "+app)
 	if f.App == "" {
 		return cmp.Or(failureCommands[f.Reason], "edgeproxy backend list")
@@ -84,9 +85,9 @@ func failureCommand(v *view, f failures.Failure) string {
 		filter = fmt.Sprint("--status ", f.Status)
 	}
 	if strings.HasPrefix(f.Place, "/") {
-		filter += " --path " + human.ShellQuote(strings.TrimSuffix(f.Place, "*"))
+		filter += " --path " + shellescape.Quote(strings.TrimSuffix(f.Place, "*"))
 	} else if f.Place != "" {
-		filter += " --host " + human.ShellQuote(f.Place)
+		filter += " --host " + shellescape.Quote(f.Place)
 	}
 	if command = withRequests(v, f.App, filter, command); f.Status/100 == 4 {
 		command += "\n" + acceptCommand(f.App)
@@ -95,7 +96,7 @@ func failureCommand(v *view, f failures.Failure) string {
 }
 
 func acceptCommand(app string) string {
-	return "edgeproxy service accept " + human.ShellQuote(app) + "  # if this is intended"
+	return "edgeproxy service accept " + shellescape.Quote(app) + "  # if this is intended"
 }
 
 func pagesNotServed(v *view) (all []api.Warning) {
@@ -109,7 +110,7 @@ func pagesNotServed(v *view) (all []api.Warning) {
 		if site.Gone != nil || site.Unserved && !slices.ContainsFunc(v.Outcomes.Failing(v.now), isOfApp) {
 			w.Command = withRequests(v, app, "--status 4xx", acceptCommand(app))
 			if site.Gone == nil { // all its requests have failed, with any status
-				w.Command = "edgeproxy requests --app " + human.ShellQuote(app) + "\n" + acceptCommand(app)
+				w.Command = "edgeproxy requests --app " + shellescape.Quote(app) + "\n" + acceptCommand(app)
 			}
 			all = append(all, w)
 		}

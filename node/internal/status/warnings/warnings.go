@@ -138,7 +138,7 @@ type Facts struct {
 	Misleading        []monitor.Misleading
 	Missed            []monitor.Missed
 	AdmittingLogins   []monitor.LoginRoute
-	PeersWithoutBBR   []string          // see mux.Tunnels.PeersWithoutBBR
+	PeersWithoutBBR   []string          // see mux.Mux.PeersWithoutBBR
 	Unheard           []string          // live POPs without a report for ReportsOverdue
 	Redirects         map[string]string // see monitor.Monitor.Redirects
 	BufferFault       error             // why a body could last not wait in a file

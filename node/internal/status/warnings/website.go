@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 	"github.com/edgeproxy/edgeproxy/mesh/schema"
@@ -29,7 +29,7 @@ func WebsiteHint(snap *mesh.Snapshot, app string) string {
 	if app == "" || snap.Service(app).Mode != "" || snap.Closed[app] != "" || len(dispatch.Senders(snap, app)) > 0 {
 		return ""
 	}
-	return "if it is a web site: edgeproxy service add " + human.ShellQuote(app) + " --website --host NAME --cert acme"
+	return "if it is a web site: edgeproxy service add " + shellescape.Quote(app) + " --website --host NAME --cert acme"
 }
 
 // WebsiteAdvice returns LimitAdvice for each app with unlimited servers that a web site reaches. If the site has no
@@ -60,9 +60,9 @@ func NeedsLimit(b *mesh.Backend) bool { return b.HardLimit == 0 && b.Files == ""
 // LimitAdvice returns advice on giving an app of a web site a hard limit. backend is one that needs it, or ""
 // if the app has none yet.
 func LimitAdvice(snap *mesh.Snapshot, app, backend string) string {
-	command := "backend set " + human.ShellQuote(backend)
+	command := "backend set " + shellescape.Quote(backend)
 	if s, ok := snap.BackendService(app); ok && s.HardLimit == 0 && (s.App == app || s.Fallback != app) {
-		command = "service set " + human.ShellQuote(s.App)
+		command = "service set " + shellescape.Quote(s.App)
 	}
 	return "app " + app + " has no hard limit against overload: edgeproxy " + command + " --hard NUMBER; " +
 		"not every app needs one, see guides/https.md#protect-the-app"

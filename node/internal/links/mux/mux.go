@@ -45,9 +45,9 @@ type Stats struct {
 	BytesIn, BytesOut uint64 // data of clients, received from peers and sent to peers
 }
 
-// Tunnels opens connections through other POPs, and serves connections for them. Its methods are
+// Mux opens connections through other POPs, and serves connections for them. Its methods are
 // safe for concurrent use.
-type Tunnels struct {
+type Mux struct {
 	cfg             Config
 	log, sampledLog zerolog.Logger
 
@@ -68,8 +68,8 @@ type Tunnels struct {
 	retired  bool                        // set by Retire
 }
 
-// New returns Tunnels without connections. It opens nothing.
-func New(cfg Config, log zerolog.Logger) *Tunnels {
+// New returns Mux without connections. It opens nothing.
+func New(cfg Config, log zerolog.Logger) *Mux {
 	if cfg.Open == nil {
 		cfg.Open = func(context.Context, string) (net.Conn, error) {
 			return nil, errors.New("this POP is not configured to open links to other POPs")
@@ -82,7 +82,7 @@ func New(cfg Config, log zerolog.Logger) *Tunnels {
 	}
 	cfg.Dialer = cmp.Or(cfg.Dialer, new(dialer.Dialer))
 	log = log.With().Str("component", "tunnel").Logger()
-	return &Tunnels{
+	return &Mux{
 		cfg: cfg, log: log, sampledLog: log.Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Minute}),
 		memory: memory{limit: maxMemory}, peers: map[string]*peer{}, relayed: map[*clientConn]destination{},
 		warmBudget: newWarmBudget(), bulkWarmBudget: newWarmBudget(), preferBBR: sys.PreferBBR,
@@ -90,16 +90,16 @@ func New(cfg Config, log zerolog.Logger) *Tunnels {
 }
 
 // Stats returns the counters.
-func (t *Tunnels) Stats() Stats {
+func (t *Mux) Stats() Stats {
 	return Stats{Opened: t.opened.Load(), Served: t.served.Load(), BytesIn: t.bytesIn.Load(), BytesOut: t.bytesOut.Load()}
 }
 
 // Active returns the number of connections that are served for peers now.
-func (t *Tunnels) Active() int64 { return t.active.Load() }
+func (t *Mux) Active() int64 { return t.active.Load() }
 
 // Retire refuses new connections of peers, because another process takes over. The peers then use
 // a new link, which reaches that process. Open connections continue.
-func (t *Tunnels) Retire() {
+func (t *Mux) Retire() {
 	t.mu.Lock()
 	t.retired = true
 	t.mu.Unlock()
@@ -110,13 +110,13 @@ func (t *Tunnels) Retire() {
 
 // Close closes all links and their connections. What a connection has written before it was closed
 // still arrives, unless the peer needs more than 5 s to receive it.
-func (t *Tunnels) Close() {
+func (t *Mux) Close() {
 	t.Keep(func(string) bool { return false })
 }
 
 // Keep closes the links with all peers for which known returns false: they are no longer in the
 // mesh.
-func (t *Tunnels) Keep(known func(peer string) bool) {
+func (t *Mux) Keep(known func(peer string) bool) {
 	var closing sync.WaitGroup
 	defer closing.Wait()
 	t.mu.Lock()

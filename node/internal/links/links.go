@@ -46,7 +46,7 @@ const (
 	keepOpenInterval = 250 * time.Millisecond
 )
 
-// Config configures Tunnels.
+// Config configures Links.
 type Config struct {
 	// ConnectTimeout returns the timeout of a connect to a backend whose service sets none.
 	ConnectTimeout func() time.Duration
@@ -61,8 +61,8 @@ type Config struct {
 // Mesh connects to the other POPs.
 type Mesh interface {
 	poplist.Source
-	// OpenTunnel opens a connection to another POP for clients of this one.
-	OpenTunnel(ctx context.Context, pop string) (net.Conn, error)
+	// OpenLink opens a connection to another POP for clients of this one.
+	OpenLink(ctx context.Context, pop string) (net.Conn, error)
 }
 
 // Proxy is the proxy of this POP.
@@ -78,10 +78,10 @@ type LoopGuard interface {
 	Allows(addr netip.Addr) bool
 }
 
-// Tunnels has the links between a POP and all others. It implements proxy.Tunnels and
-// warnings.Tunnels.
-type Tunnels struct {
-	*mux.Tunnels
+// Links has the links between a POP and all others. It implements proxy.Links and
+// warnings.Links.
+type Links struct {
+	*mux.Mux
 	cfg       Config
 	mesh      Mesh
 	router    *route.Router
@@ -95,34 +95,34 @@ type Tunnels struct {
 	drained    atomic.Bool // Wait has returned
 }
 
-// New returns Tunnels without links.
-func New(cfg Config, m Mesh, router *route.Router, guard LoopGuard, log zerolog.Logger) *Tunnels {
-	t := &Tunnels{cfg: cfg, mesh: m, router: router, loopGuard: guard, log: log, answersDue: time.Now().Add(poplist.AnswerTime)}
-	t.Tunnels = mux.New(mux.Config{
+// New returns Links without links.
+func New(cfg Config, m Mesh, router *route.Router, guard LoopGuard, log zerolog.Logger) *Links {
+	t := &Links{cfg: cfg, mesh: m, router: router, loopGuard: guard, log: log, answersDue: time.Now().Add(poplist.AnswerTime)}
+	t.Mux = mux.New(mux.Config{
 		Open: t.open, Endpoint: t.awaitBackend, Gate: t.gateOf, Admit: t.admit, Host: t.serveGuest, Dialer: &dialer.Dialer{Sockets: cfg.Sockets},
 	}, log)
 	return t
 }
 
 // UseProxy sets the proxy, which needs the links to be built. Call it before Serve or Run.
-func (t *Tunnels) UseProxy(p Proxy) { t.proxy = p }
+func (t *Links) UseProxy(p Proxy) { t.proxy = p }
 
-func (t *Tunnels) serveGuest(ctx context.Context, stream dialer.GuestStream) error {
+func (t *Links) serveGuest(ctx context.Context, stream dialer.GuestStream) error {
 	return t.proxy.ServeGuest(ctx, stream)
 }
 
-func (t *Tunnels) open(ctx context.Context, pop string) (net.Conn, error) {
-	return t.mesh.OpenTunnel(ctx, pop)
+func (t *Links) open(ctx context.Context, pop string) (net.Conn, error) {
+	return t.mesh.OpenLink(ctx, pop)
 }
 
 // Serve serves a connection that another POP has dialled, and returns when it has ended.
-func (t *Tunnels) Serve(pop string, conn net.Conn) {
+func (t *Links) Serve(pop string, conn net.Conn) {
 	t.wasDialled.Store(true)
-	t.Tunnels.Serve(pop, conn)
+	t.Mux.Serve(pop, conn)
 }
 
 // awaitBackend is ownBackend for a row that this POP may not have read yet.
-func (t *Tunnels) awaitBackend(request string) (e mesh.Endpoint, timeout time.Duration, err error) {
+func (t *Links) awaitBackend(request string) (e mesh.Endpoint, timeout time.Duration, err error) {
 	if err := t.proxy.CheckDescriptors(); err != nil {
 		return e, 0, err
 	}
@@ -140,7 +140,7 @@ func (t *Tunnels) awaitBackend(request string) (e mesh.Endpoint, timeout time.Du
 
 // gateOf returns the gate that links to a backend pass, or nil. A TCP client passes none, because its half-close does
 // not mean that it has left. PHP has its gate behind its port.
-func (t *Tunnels) gateOf(id string) *backlog.Gate {
+func (t *Links) gateOf(id string) *backlog.Gate {
 	snap := t.router.Snapshot()
 	if b, ok := snap.Backend(id); ok && !b.RunsPHP() && dispatch.IsOnlyHTTP1(snap, b.App) {
 		return t.cfg.Gates.Of(new(*b)) // a copy, or the gate would keep the snapshot in memory
@@ -150,7 +150,7 @@ func (t *Tunnels) gateOf(id string) *backlog.Gate {
 
 // isVerified reports whether the address of a backend is known to be the right server. The other POPs learn later
 // than this one that it is not.
-func (t *Tunnels) isVerified(id string) bool {
+func (t *Links) isVerified(id string) bool {
 	b, ok := t.router.Snapshot().Backend(id)
 	if ok && b.Host != "" && b.Checks != "" {
 		_, _, why := t.router.Load(b, time.Now())
@@ -161,7 +161,7 @@ func (t *Tunnels) isVerified(id string) bool {
 
 // EndMoved ends the connections of other POPs' clients to the former address of a primary. If that has a host name,
 // only this POP knows that it has moved. The result is for events.Feed.Follow.
-func (t *Tunnels) EndMoved(context.Context) (again bool) {
+func (t *Links) EndMoved(context.Context) (again bool) {
 	snap := t.router.Snapshot()
 	if !slices.ContainsFunc(snap.Services, func(s mesh.Service) bool { return s.Checks == mesh.ChecksPrimary }) {
 		return false
@@ -175,7 +175,7 @@ func (t *Tunnels) EndMoved(context.Context) (again bool) {
 }
 
 // EndLost ends the connections of other POPs' clients that the new process names after an upgrade.
-func (t *Tunnels) EndLost(lost upgrade.Lost) {
+func (t *Links) EndLost(lost upgrade.Lost) {
 	t.EndAt(func(id string, e mesh.Endpoint) bool {
 		// In a drain, only the client's POP can tell a stream from a request.
 		return !lost.IsDrained(id) && lost.Has("", id, mesh.ServerIDAt(e, ""))
@@ -183,7 +183,7 @@ func (t *Tunnels) EndLost(lost upgrade.Lost) {
 }
 
 // IsDrained reports whether Wait has returned.
-func (t *Tunnels) IsDrained() bool { return t.drained.Load() }
+func (t *Links) IsDrained() bool { return t.drained.Load() }
 
 // ownBackend returns the endpoint of a backend that other POPs reach through this one, and how long
 // a connect to it may take. They reach nothing else on this machine or behind it.
@@ -196,7 +196,7 @@ func ownBackend(snap *mesh.Snapshot, id string, timeout time.Duration) (mesh.End
 }
 
 // Run keeps links open and ends those of POPs that were forgotten, until ctx ends.
-func (t *Tunnels) Run(ctx context.Context) {
+func (t *Links) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
 	tasks.Go(func() { t.keepOpen(ctx) })
 	t.checkPOPs(ctx)
@@ -204,7 +204,7 @@ func (t *Tunnels) Run(ctx context.Context) {
 }
 
 // keepOpen keeps links to the POPs of peersToKeepOpen until ctx ends.
-func (t *Tunnels) keepOpen(ctx context.Context) {
+func (t *Links) keepOpen(ctx context.Context) {
 	var scanned *mesh.Snapshot // a large table takes milliseconds to scan
 	var hasBackends map[string]bool
 	every := loops.NewTicker(keepOpenInterval)
@@ -227,7 +227,7 @@ func (t *Tunnels) keepOpen(ctx context.Context) {
 }
 
 // checkPOPs ends the links of POPs that were forgotten, until ctx ends.
-func (t *Tunnels) checkPOPs(ctx context.Context) {
+func (t *Links) checkPOPs(ctx context.Context) {
 	every := loops.NewTicker(checkInterval)
 	defer every.Stop()
 	for {
@@ -242,7 +242,7 @@ func (t *Tunnels) checkPOPs(ctx context.Context) {
 
 // Wait returns when this POP serves no connections for other POPs any more, after limit, or when aborted
 // is closed.
-func (t *Tunnels) Wait(limit time.Duration, aborted <-chan struct{}) {
+func (t *Links) Wait(limit time.Duration, aborted <-chan struct{}) {
 	defer t.drained.Store(true)
 	end := time.NewTimer(limit)
 	defer end.Stop()

@@ -6,14 +6,14 @@ import (
 	"time"
 )
 
-// TestTunnel: both ends of a tunnel get what the other one writes, from the first byte on.
-func TestTunnel(t *testing.T) {
+// TestLink: both ends of a link get what the other one writes, from the first byte on.
+func TestLink(t *testing.T) {
 	pops := realPOPs(t, "a", "b")
-	here, err := pops[0].OpenTunnel(t.Context(), "b")
+	here, err := pops[0].OpenLink(t.Context(), "b")
 	if err != nil {
 		t.Fatal(err)
 	}
-	there := <-pops[1].tunnels
+	there := <-pops[1].links
 	for _, c := range []io.ReadWriteCloser{here, there} {
 		defer c.Close()
 		if _, err := io.WriteString(c, "hello"); err != nil {
@@ -27,7 +27,7 @@ func TestTunnel(t *testing.T) {
 			t.Errorf("%q, %v", got, err)
 		}
 	}
-	if _, err := pops[0].OpenTunnel(t.Context(), "c"); err == nil {
+	if _, err := pops[0].OpenLink(t.Context(), "c"); err == nil {
 		t.Error("a tunnel to a POP that is not there is no error")
 	}
 }

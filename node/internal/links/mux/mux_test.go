@@ -50,9 +50,9 @@ func listen(t testing.TB, serve func(*net.TCPConn)) netip.AddrPort {
 	return ln.Addr().(*net.TCPAddr).AddrPort()
 }
 
-// pair returns the tunnels of two POPs. Clients of local reach the given backends through remote, by
+// pair returns the links of two POPs. Clients of local reach the given backends through remote, by
 // their IDs.
-func pair(t testing.TB, backends map[string]netip.AddrPort) (local, remote *Tunnels) {
+func pair(t testing.TB, backends map[string]netip.AddrPort) (local, remote *Mux) {
 	t.Helper()
 	remote = New(Config{
 		Endpoint: func(id string) (mesh.Endpoint, time.Duration, error) {
@@ -75,7 +75,7 @@ func openTo(addr netip.AddrPort) func(context.Context, string) (net.Conn, error)
 	}
 }
 
-func dial(t testing.TB, from *Tunnels, backend string) *clientConn {
+func dial(t testing.TB, from *Mux, backend string) *clientConn {
 	t.Helper()
 	c, err := from.Dial(t.Context(), "remote", backend)
 	if err != nil {
@@ -193,7 +193,7 @@ func TestRefused(t *testing.T) {
 }
 
 // TestCanceledDial checks that Dial returns when its context ends, even while another client opens
-// the tunnel.
+// the link.
 func TestCanceledDial(t *testing.T) {
 	opening, stop := make(chan struct{}, 2), make(chan struct{})
 	local := New(Config{Open: func(context.Context, string) (net.Conn, error) {
@@ -335,7 +335,7 @@ func TestEarlyAnswer(t *testing.T) {
 	needs.Slow(t)
 	t.Parallel()
 	const size = 200 << 10
-	var local, remote *Tunnels
+	var local, remote *Mux
 	local, remote = pair(t, map[string]netip.AddrPort{"refuses": listen(t, func(c *net.TCPConn) {
 		_, _ = io.ReadFull(c, make([]byte, 10))
 		before := remote.Stats().BytesOut
@@ -396,7 +396,7 @@ func TestPeerDies(t *testing.T) {
 	}
 }
 
-// TestLastBytes checks that a client gets its complete answer if the process closes the tunnels as
+// TestLastBytes checks that a client gets its complete answer if the process closes the links as
 // soon as no connection is active.
 func TestLastBytes(t *testing.T) {
 	for range 20 {
@@ -420,8 +420,8 @@ func TestLastBytes(t *testing.T) {
 	}
 }
 
-// TestKeep checks that Keep closes the tunnel with a peer that is no longer in the mesh, and no
-// other tunnel.
+// TestKeep checks that Keep closes the link with a peer that is no longer in the mesh, and no
+// other link.
 func TestKeep(t *testing.T) {
 	local, remote := pair(t, map[string]netip.AddrPort{"echo": listen(t, echo)})
 	c := dial(t, local, "echo")

@@ -7,8 +7,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
-// tunnelSnapshot is what the POP us-1 knows.
-func tunnelSnapshot() *mesh.Snapshot {
+// linkSnapshot is what the POP us-1 knows.
+func linkSnapshot() *mesh.Snapshot {
 	row := func(id string, healthy, deleted int64) []any {
 		return []any{id, "web", "us", "127.0.0.1", int64(3000), healthy, nil, nil, nil, deleted}
 	}
@@ -21,7 +21,7 @@ func tunnelSnapshot() *mesh.Snapshot {
 
 // TestOwnBackend: other POPs reach only what the table says that they reach through this one.
 func TestOwnBackend(t *testing.T) {
-	snap := tunnelSnapshot()
+	snap := linkSnapshot()
 	if addr, timeout, err := ownBackend(snap, "ours", time.Second); err != nil || addr.Addr.String() != "127.0.0.1:3000" || timeout != 7*time.Second {
 		t.Errorf("ours: %v within %s, %v; want the timeout of the service", addr, timeout, err)
 	}

@@ -10,7 +10,7 @@ import (
 type second = uint32
 
 const (
-	voteInterval  = 3       // of one client at one place
+	voteInterval  = 3       // of one client at one part
 	learnAgain    = 10 * 60 // after which a client counts again for the usual share
 	witnessTime   = 15 * 60 // for which a failed client counts towards enoughClients
 	minQuiet      = 20      // without a failure, before a warning can end in spite of its score
@@ -25,13 +25,13 @@ const (
 	blipTime, blipScore            = 4, 13.0 // the score pauses there, so that the restart of an app raises nothing
 )
 
-// place follows the visitors of one part of a site. Its score is the evidence that they fare worse than usual: a
+// partScore follows the visitors of one part of a site. Its score is the evidence that they fare worse than usual: a
 // cumulative sum of log-likelihood ratios (CUSUM). The fields of the state are exported for encoding/gob.
 //
 // Each client has one vote in voteInterval. A refusal raises the score, by more if refusals are rare here. A hard
 // failure adds hardScore, and a good vote lowers the score. A warning begins at warnScore if enough clients fail, and
 // ends at 0. The usual share is not learned during a warning, so that an outage does not become usual.
-type place struct {
+type partScore struct {
 	Refused, All float64 // votes from which the usual share of refusals is learned
 	LastServed   second
 	Borrowed     bool // another POP has served it, and this one has not
@@ -63,7 +63,7 @@ type voter struct {
 	Fails, Ignored         bool
 }
 
-func (p *place) voter(id uint16) *voter {
+func (p *partScore) voter(id uint16) *voter {
 	i := slices.Index(p.IDs[:], id)
 	if i < 0 {
 		i = int(p.Next % maxVoters)
@@ -72,16 +72,16 @@ func (p *place) voter(id uint16) *voter {
 	return &p.Voters[i]
 }
 
-// exists reports whether a POP has served the place, which may be nil.
-func (p *place) exists() bool { return p != nil && (p.LastServed != 0 || p.Borrowed) }
+// exists reports whether a POP has served the part, which may be nil.
+func (p *partScore) exists() bool { return p != nil && (p.LastServed != 0 || p.Borrowed) }
 
-func (p *place) hasServed(id uint16) bool {
+func (p *partScore) hasServed(id uint16) bool {
 	i := slices.Index(p.IDs[:], id)
 	return i >= 0 && p.Voters[i].Served != 0
 }
 
-// vote counts a visit. site is the place of the whole site.
-func (p *place) vote(b *ballot, site *place, now second) {
+// vote counts a visit. site is the part of the whole site.
+func (p *partScore) vote(b *ballot, site *partScore, now second) {
 	c, r, usual := p.voter(b.client), &p.Run, max((p.Refused+1)/(p.All+2), 0.01)
 	if now-c.Voted >= voteInterval || b.Outcome == Redirected && !c.Fails { // the first step of a loop looks good
 		c.Voted = now
@@ -108,7 +108,7 @@ func (p *place) vote(b *ballot, site *place, now second) {
 }
 
 // learn adds a vote to the usual share. It takes the first votes of a client, and then one in ten minutes.
-func (p *place) learn(c *voter, b *ballot, now second) {
+func (p *partScore) learn(c *voter, b *ballot, now second) {
 	isDue := now-c.Learned >= learnAgain || c.Lessons < youngVotes && c.InRow < maxInRow
 	if !isDue || b.Grade == Broken || p.Run.Warns || p.Borrowed {
 		return
@@ -125,7 +125,7 @@ func (p *place) learn(c *voter, b *ballot, now second) {
 	}
 }
 
-func (p *place) lower(usual float64) {
+func (p *partScore) lower(usual float64) {
 	if r := &p.Run; r.Score > 0 {
 		if r.Score -= max(math.Log(10*(1-usual)), 1.6); r.Score <= 0 {
 			p.endRun()
@@ -134,14 +134,14 @@ func (p *place) lower(usual float64) {
 }
 
 // endRun ignores the clients that still fail, such as bots, until they are served.
-func (p *place) endRun() {
+func (p *partScore) endRun() {
 	p.Run = run{}
 	for i := range p.Voters {
 		p.Voters[i].Ignored = p.Voters[i].Fails
 	}
 }
 
-func (p *place) raise(c *voter, b *ballot, usual float64, site *place, now second) {
+func (p *partScore) raise(c *voter, b *ballot, usual float64, site *partScore, now second) {
 	r, again := &p.Run, c.Fails
 	c.Fails = true
 	enough := p.enoughFail(b, c.InRow/3, site, now) // a bot is not confirmed by visitors that fail now and then
@@ -173,7 +173,7 @@ func (p *place) raise(c *voter, b *ballot, usual float64, site *place, now secon
 
 // enoughFail reports whether five clients fail, or most of those that were served. One or two are enough only for a
 // path that was served. If they are refused, they must be most of the whole site: otherwise they may be banned bots.
-func (p *place) enoughFail(b *ballot, inRow uint8, site *place, now second) bool {
+func (p *partScore) enoughFail(b *ballot, inRow uint8, site *partScore, now second) bool {
 	from := cmp.Or(p.Run.Since, now) - day
 	failed, served, both := p.clients(inRow, from, now)
 	if both <= 2 && b.Grade == Refused {
@@ -183,7 +183,7 @@ func (p *place) enoughFail(b *ballot, inRow uint8, site *place, now second) bool
 }
 
 // clients returns the numbers of clients that have failed inRow times, that were served after from, and for which both hold.
-func (p *place) clients(inRow uint8, from, now second) (failed, served, both int) {
+func (p *partScore) clients(inRow uint8, from, now second) (failed, served, both int) {
 	for i := range p.Voters {
 		c, fails := &p.Voters[i], 0
 		if c.Fails && !c.Ignored && c.InRow >= inRow && now-c.Voted < witnessTime {
@@ -197,7 +197,7 @@ func (p *place) clients(inRow uint8, from, now second) (failed, served, both int
 }
 
 // isOver reports whether the failures have ceased, although too few visitors have come to bring the score to 0.
-func (p *place) isOver(site *place, now second) bool {
+func (p *partScore) isOver(site *partScore, now second) bool {
 	r := &p.Run
 	quiet, mended := now-r.Last, r.Changed || r.WithSite && !site.Run.Warns
 	if !r.Warns {

@@ -11,11 +11,11 @@ import (
 	"unicode/utf8"
 )
 
-// maxPlace is the length of the longest place, in bytes.
-const maxPlace = 512
+// maxPattern is the length of the longest pattern, in bytes.
+const maxPattern = 512
 
-// Place is where a route applies: a path with all below it, or with Exact only that path.
-type Place struct {
+// Pattern is where a route applies: a path with all below it, or with Exact only that path.
+type Pattern struct {
 	Host  string // a name, a wildcard for one label, or "" for all hosts
 	Path  string // escaped; it ends with a slash only if it is "/" or Exact
 	Exact bool
@@ -23,8 +23,8 @@ type Place struct {
 	Endings string // only names with one of these; sorted, in lower case, and separated by commas
 }
 
-// String returns the form that ParsePlace reads.
-func (p Place) String() string {
+// String returns the form that ParsePattern reads.
+func (p Pattern) String() string {
 	if p.Exact {
 		return "=" + p.Host + p.Path
 	}
@@ -34,23 +34,25 @@ func (p Place) String() string {
 	return p.Host + p.Path
 }
 
-// Sample returns the path of a request that the place takes.
-func (p Place) Sample() string { return Place{Path: p.Path, Endings: before(p.Endings, ",")}.String() }
+// Sample returns the path of a request that the pattern takes.
+func (p Pattern) Sample() string {
+	return Pattern{Path: p.Path, Endings: before(p.Endings, ",")}.String()
+}
 
-func (p Place) compare(q Place) int {
+func (p Pattern) compare(q Pattern) int {
 	return cmp.Or(cmp.Compare(p.Host, q.Host), cmp.Compare(p.Path, q.Path), cmp.Compare(p.String(), q.String()))
 }
 
 // segments returns the decoded segments of the path, without an empty last one.
-func (p Place) segments() []string {
+func (p Pattern) segments() []string {
 	if p.Path == "/" {
 		return nil
 	}
 	return plainReading(strings.TrimSuffix(p.Path, "/"))
 }
 
-// HasHost reports whether the place is at a host, which is in lower case.
-func (p Place) HasHost(host string) bool {
+// HasHost reports whether the pattern is at a host, which is in lower case.
+func (p Pattern) HasHost(host string) bool {
 	if domain, isWildcard := strings.CutPrefix(p.Host, "*."); isWildcard {
 		_, rest, _ := strings.Cut(host, ".")
 		return rest == domain
@@ -59,18 +61,18 @@ func (p Place) HasHost(host string) bool {
 }
 
 // Contains reports whether all requests for q are also requests for p.
-func (p Place) Contains(q Place) bool {
+func (p Pattern) Contains(q Pattern) bool {
 	isBelow := p.HasHost(q.Host) && strings.HasPrefix(q.Path+"/", strings.TrimSuffix(p.Path, "/")+"/")
 	return p == q || !p.Exact && isBelow && p.coversEndings(q)
 }
 
 var hostPattern = regexp.MustCompile(`^(\*\.)?([a-z0-9_-]+\.)*[a-z0-9_-]*[a-z][a-z0-9_-]*$`)
 
-// ParsePlace reads [HOST]/PATH, whose last segment may be *.ENDING,ENDING. A = before it means Exact.
-func ParsePlace(text string) (p Place, err error) {
+// ParsePattern reads [HOST]/PATH, whose last segment may be *.ENDING,ENDING. A = before it means Exact.
+func ParsePattern(text string) (p Pattern, err error) {
 	rest, exact := strings.CutPrefix(strings.TrimSpace(text), "=")
 	host, path, hasPath := strings.Cut(strings.TrimSpace(rest), "/")
-	p = Place{Host: strings.TrimSuffix(strings.ToLower(host), "."), Exact: exact}
+	p = Pattern{Host: strings.TrimSuffix(strings.ToLower(host), "."), Exact: exact}
 	path, p.Endings, err = cutEndings(path)
 	switch {
 	case err != nil:
@@ -84,17 +86,17 @@ func ParsePlace(text string) (p Place, err error) {
 	if !exact {
 		p.Path = cmp.Or(strings.TrimSuffix(p.Path, "/"), "/")
 	}
-	if err == nil && len(p.String()) > maxPlace {
-		err = fmt.Errorf("it is longer than %d bytes", maxPlace)
+	if err == nil && len(p.String()) > maxPattern {
+		err = fmt.Errorf("it is longer than %d bytes", maxPattern)
 	}
 	if err != nil {
-		return Place{}, fmt.Errorf("%.64q is not a valid path: %w", text, err)
+		return Pattern{}, fmt.Errorf("%.64q is not a valid path: %w", text, err)
 	}
 	return p, nil
 }
 
-// SlashNotes returns a sentence if ParsePlace has dropped a slash from the end of text to make p.
-func (p Place) SlashNotes(text string) []string {
+// SlashNotes returns a sentence if ParsePattern has dropped a slash from the end of text to make p.
+func (p Pattern) SlashNotes(text string) []string {
 	if strings.HasSuffix(p.Path, "/") || !strings.HasSuffix(strings.TrimSpace(text), "/") {
 		return nil
 	}
