@@ -63,7 +63,7 @@ func (w *world) updateRights(p *pop) {
 }
 
 func (p *pop) demand(n route.Need) escrow.Demand {
-	d := escrow.Demand{Backend: n.Backend, Limit: n.Limit, Spare: n.Spare, Places: n.Slot.Rights()}
+	d := escrow.Demand{Backend: n.Backend, Limit: n.Limit, Spare: n.Spare, Slots: n.Slot.Rights()}
 	d.Waiting, d.Urgent = p.countWaiting(n.Backend)
 	return d
 }

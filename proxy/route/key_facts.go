@@ -50,7 +50,7 @@ func (k *keySearch) appendCandidates(all []affinity.Candidate) (_ []affinity.Can
 	if p == nil {
 		return nil, false
 	}
-	k.s.trustDownBefore = p.trustDownBefore.Load()
+	k.options.trustDownBefore = p.trustDownBefore.Load()
 	isNew, place := k.bound == "" && k.keys.Keeps(k.key.Service), k.table.placeOf(&k.query)
 	for _, g := range p.groups {
 		_, distance := k.table.regionScore(place, g.region, g.position)
@@ -61,7 +61,7 @@ func (k *keySearch) appendCandidates(all []affinity.Candidate) (_ []affinity.Can
 		all = slices.Grow(all, len(g.targets))
 		for i := range g.targets {
 			t := &g.targets[i]
-			if !k.s.mayUse(t) {
+			if !k.options.mayUse(t) {
 				continue
 			}
 			hasWorking = true
@@ -70,7 +70,7 @@ func (k *keySearch) appendCandidates(all []affinity.Candidate) (_ []affinity.Can
 			}
 			all = append(all, affinity.Candidate{
 				Backend:  affinity.Backend{ID: t.Backend.ID, Region: string(g.region), Capacity: t.capacity},
-				Distance: distance, IsCrowded: t.connections(&k.s) > loadFactor*usual*t.capacity+loadMargin,
+				Distance: distance, IsCrowded: t.connections(&k.options) > loadFactor*usual*t.capacity+loadMargin,
 			})
 		}
 	}
@@ -81,8 +81,8 @@ func (k *keySearch) appendCandidates(all []affinity.Candidate) (_ []affinity.Can
 func (k *keySearch) connectionsPerCapacity(g *regionGroup) float64 {
 	var connections, capacity float64
 	for i := range g.targets {
-		if t := &g.targets[i]; k.s.mayUse(t) {
-			connections, capacity = connections+t.connections(&k.s), capacity+t.capacity
+		if t := &g.targets[i]; k.options.mayUse(t) {
+			connections, capacity = connections+t.connections(&k.options), capacity+t.capacity
 		}
 	}
 	return connections / cmp.Or(capacity, 1)
@@ -97,8 +97,8 @@ func (k *keySearch) remembered() string {
 	if k.bound != "" || !k.keys.Keeps(k.key.Service) {
 		return ""
 	}
-	target := k.table.tokenTarget(k.asked.App, k.asked.KeyToken, k.s.now)
-	if target == nil || wasTried(target.Slot, k.s.tried) {
+	target := k.table.tokenTarget(k.asked.App, k.asked.KeyToken, k.options.now)
+	if target == nil || wasTried(target.Slot, k.options.tried) {
 		return ""
 	}
 	return target.Backend.ID
@@ -117,7 +117,7 @@ func (k *keySearch) awaitsBackend() bool {
 	}
 	lacksVerdict := k.table.withheld.Get(k.bound) == Unchecked && !k.router.Slots.Get(k.bound).health.IsDown()
 	since := max(k.boundAt, k.router.removals.knownSince())
-	return (lacksVerdict || k.isBackendLate()) && k.s.now.UnixMilli()-since < maxLateness.Milliseconds()
+	return (lacksVerdict || k.isBackendLate()) && k.options.now.UnixMilli()-since < maxLateness.Milliseconds()
 }
 
 // AwaitsKeyBackend reports whether a client's key is bound to a backend that this POP has yet to get.

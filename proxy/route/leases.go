@@ -104,26 +104,26 @@ func (t *Target) retiredCeiling(pops int64) int64 {
 }
 
 // hasCeiling reports whether a share or a lease protects the target's limit.
-func (s *selection) hasCeiling(t *Target) bool {
-	return (s.dividesLimits() || t.isLeased()) && !s.dryRun
+func (o *pickOptions) hasCeiling(t *Target) bool {
+	return (o.dividesLimits() || t.isLeased()) && o.purpose == toConnect
 }
 
 // limit is Target.limit for a search. Old counts of other POPs must not block a lease, because the lender knows better.
-func (s *selection) limit(t *Target) int64 {
-	if t.isLeased() && !s.dryRun {
+func (o *pickOptions) limit(t *Target) int64 {
+	if t.isLeased() && o.purpose == toConnect {
 		return t.limit(0)
 	}
-	return t.limit(s.retention)
+	return t.limit(o.retention)
 }
 
-// reserveLeased is selection.reserve for a leased target. The POP wants a lease there even if the client goes on to
+// reserveLeased is reserve for a leased target. The POP wants a lease there even if the client goes on to
 // another backend. Otherwise the leases would decide the balance.
-func (s *selection) reserveLeased(t *Target) bool {
+func (o *pickOptions) reserveLeased(t *Target) bool {
 	if t.Slot.ensureUsage().lease.Want() {
 		t.Slot.markUsed()
 		t.Slot.used.leasing.exchange.WakeIfIdle()
 	}
-	if !t.Slot.reserve(min(s.limit(t), t.leaseCeiling())) {
+	if !t.Slot.reserve(min(o.limit(t), t.leaseCeiling())) {
 		return false
 	}
 	if wasGivenBack := t.Slot.Connections() > t.leaseCeiling(); wasGivenBack {
@@ -135,9 +135,9 @@ func (s *selection) reserveLeased(t *Target) bool {
 
 // weighLease reports whether a lender may have a slot at the target, and whether that is likely enough to keep a
 // client from the next region.
-func (s *selection) weighLease(t *Target) (hasRoom, isLikely bool) {
+func (o *pickOptions) weighLease(t *Target) (hasRoom, isLikely bool) {
 	own := t.Slot.Connections()
-	hasRoom = own < t.limit(0) && !t.Slot.lease().IsFull(s.now)
+	hasRoom = own < t.limit(0) && !t.Slot.lease().IsFull(o.now)
 	return hasRoom, hasRoom && own < t.limit(1)
 }
 

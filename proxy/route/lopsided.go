@@ -18,24 +18,24 @@ func (t *Target) canRelieve(busy *Target, now time.Time) bool {
 }
 
 // requests is connections without WebSockets and event streams. Those are known only at a backend with a hard limit.
-func (t *Target) requests(s *selection) float64 {
+func (t *Target) requests(o *pickOptions) float64 {
 	_, streams := t.Slot.streams()
-	return max(0, t.connections(s)-float64(streams.Held+streams.Free))
+	return max(0, t.connections(o)-float64(streams.Held+streams.Free))
 }
 
 // hasTwiceTheRequests reports whether busy is lopsided beside other. The client's own requests do not count, so that
 // one browser does not move itself.
-func (s *selection) hasTwiceTheRequests(busy, other *Target, own int) bool {
-	if !other.canRelieve(busy, s.now) || s.isFull(other) {
+func (o *pickOptions) hasTwiceTheRequests(busy, other *Target, own int) bool {
+	if !other.canRelieve(busy, o.now) || o.isFull(other, nil) {
 		return false
 	}
 	ignored := float64(max(own, browserRequests))
-	return (busy.requests(s)-ignored)/busy.capacity > 2*other.requests(s)/other.capacity
+	return (busy.requests(o)-ignored)/busy.capacity > 2*other.requests(o)/other.capacity
 }
 
 // hasTwiceTheConnections reports whether busy is lopsided beside other, even without one of its connections.
-func (s *selection) hasTwiceTheConnections(busy, other *Target) bool {
-	return other.canRelieve(busy, s.now) && (busy.connections(s)-1)/busy.capacity > 2*other.connections(s)/other.capacity
+func (o *pickOptions) hasTwiceTheConnections(busy, other *Target) bool {
+	return other.canRelieve(busy, o.now) && (busy.connections(o)-1)/busy.capacity > 2*other.connections(o)/other.capacity
 }
 
 // neighbours returns the targets of the same app and region. target may be nil.
@@ -51,11 +51,11 @@ func (t *Table) neighbours(target *Target) []Target {
 
 // Lopsided returns the ids of the backends in use that have more than twice the connections of another one in their region.
 func (r *Router) Lopsided(now time.Time, random uint64) map[string]bool {
-	t, s, ids := r.table.Load(), r.newSelection(nil, now, random), map[string]bool{}
+	t, o, ids := r.table.Load(), r.newPickOptions(nil, now, random), map[string]bool{}
 	for _, slot := range r.Slots.inUse() {
 		busy := t.target(slot.ID)
 		for other := range sample(t.neighbours(busy), random) {
-			if s.hasTwiceTheConnections(busy, other) {
+			if o.hasTwiceTheConnections(busy, other) {
 				ids[slot.ID] = true
 			}
 		}
@@ -74,15 +74,15 @@ func (s *Slot) NoteBoundWait(w BoundWait) {
 // Crowds returns, by service, the busiest lopsided backend at which bound requests wait. It leaves out full backends,
 // whose requests spill.
 func (r *Router) Crowds(now time.Time, random uint64) map[string]Crowd {
-	t, s, crowds := r.table.Load(), r.newSelection(nil, now, random), map[string]Crowd{}
+	t, o, crowds := r.table.Load(), r.newPickOptions(nil, now, random), map[string]Crowd{}
 	for _, slot := range r.Slots.inUse() {
 		busy, wait := t.target(slot.ID), slot.readUsage().boundWait.Load()
-		if hasWaits := wait != nil && now.Sub(wait.At) < boundWaitTTL; !hasWaits || !busy.works(now) || s.isFull(busy) {
+		if hasWaits := wait != nil && now.Sub(wait.At) < boundWaitTTL; !hasWaits || !busy.works(now) || o.isFull(busy, nil) {
 			continue
 		}
 		for other := range sample(t.neighbours(busy), random) {
-			c := Crowd{BoundWait: *wait, Busy: slot.ID, Idle: other.Slot.ID, AtBusy: int(busy.requests(&s)), AtIdle: int(other.requests(&s))}
-			if worst, ok := crowds[wait.Service]; s.hasTwiceTheRequests(busy, other, 0) && (!ok || c.Excess() > worst.Excess()) {
+			c := Crowd{BoundWait: *wait, Busy: slot.ID, Idle: other.Slot.ID, AtBusy: int(busy.requests(&o)), AtIdle: int(other.requests(&o))}
+			if worst, ok := crowds[wait.Service]; o.hasTwiceTheRequests(busy, other, 0) && (!ok || c.Excess() > worst.Excess()) {
 				crowds[wait.Service] = c
 			}
 		}

@@ -67,14 +67,14 @@ func (r *Router) ReturnIfCrowded(k Key, backend string, own int, now time.Time) 
 	if lost == "" {
 		return
 	}
-	t, s := r.table.Load(), r.newSelection(nil, now, 0)
-	if bound, _ := r.bindings.Get(k, now); bound == backend && s.hasTwiceTheRequests(t.target(bound), t.target(lost), own) {
+	t, o := r.table.Load(), r.newPickOptions(nil, now, 0)
+	if bound, _ := r.bindings.Get(k, now); bound == backend && o.hasTwiceTheRequests(t.target(bound), t.target(lost), own) {
 		r.bindings.Put(k, lost, now)
 	}
 }
 
 // ShouldReturn is the decision of ReturnIfCrowded for a browser. The tokens name its present backend and the lost one.
 func (r *Router) ShouldReturn(q Query, token, lostToken string, own int, now time.Time) bool {
-	t, s := r.tableFor(q), r.newSelection(nil, now, 0)
-	return s.hasTwiceTheRequests(t.tokenTarget(q.App, token, now), t.tokenTarget(q.App, lostToken, now), own)
+	t, o := r.tableFor(q), r.newPickOptions(nil, now, 0)
+	return o.hasTwiceTheRequests(t.tokenTarget(q.App, token, now), t.tokenTarget(q.App, lostToken, now), own)
 }

@@ -31,8 +31,8 @@ func (r *Router) pickIdle(t *Table, q Query, bound *Target, now time.Time, rando
 			busy = append(busy, other.Slot)
 		}
 	}
-	s, service := r.newSelection(busy, now, random), q.App
+	o, service := r.newPickOptions(busy, now, random), q.App
 	q.App = bound.Backend.App // never a fallback
-	c := r.reserveBest(t, service, &q, Only{}, &s)
+	c := r.reserveBest(t, service, &q, Only{}, &o, findings{})
 	return c, c.Backend != nil
 }

@@ -55,15 +55,15 @@ func newQuotaPlan(groups ...*regionGroup) *quotaPlan {
 }
 
 // prepareLocked computes the plan from the current estimate.
-func (p *quotaPlan) prepareLocked(s *selection) {
-	est, now := s.estimate, s.now
+func (p *quotaPlan) prepareLocked(o *pickOptions) {
+	est, now := o.estimate, o.now
 	retention, window := est.retention.Load(), est.window.Load()
 	if p.quotas == nil { // most plans of a table are never used
 		p.quotas, p.usable = make([]targetQuota, len(p.targets)), make([]int, 0, len(p.targets))
 	}
 	p.usable = p.usable[:0]
 	for i := range p.targets {
-		if !s.unavailable(p.targets[i].Slot) {
+		if !o.unavailable(p.targets[i].Slot) {
 			p.usable = append(p.usable, i)
 		}
 	}
@@ -116,15 +116,15 @@ func (p *quotaPlan) prepareLocked(s *selection) {
 
 // renew updates the estimate and computes the plan before it is due. It returns false if the pause
 // after the last update is not over, or if the estimate is locked.
-func (p *quotaPlan) renew(s *selection) bool {
-	if !s.mu.TryLock() {
+func (p *quotaPlan) renew(o *pickOptions) bool {
+	if !o.mu.TryLock() {
 		return false
 	}
-	defer s.mu.Unlock()
-	if !s.refreshLocked(s.now) {
+	defer o.mu.Unlock()
+	if !o.refreshLocked(o.now) {
 		return false
 	}
-	p.prepareLocked(s)
+	p.prepareLocked(o)
 	return true
 }
 

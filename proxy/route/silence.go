@@ -46,14 +46,14 @@ func (r *Router) HasOtherApp(b *mesh.Backend, q Query, now time.Time) bool {
 
 // PickEqual reserves a working backend of the app and region of b, on another machine. It waits for no right and no claim.
 func (r *Router) PickEqual(b *mesh.Backend, q Query, now time.Time, random uint64) Choice {
-	t, s := r.tableFor(q), r.newSelection(nil, now, random)
+	t, o := r.tableFor(q), r.newPickOptions(nil, now, random)
 	for _, other := range t.equalsOf(b) {
 		if !other.canReplace(b, now) || !other.answers() {
-			s.tried = append(s.tried, other.Slot)
+			o.tried = append(o.tried, other.Slot)
 		}
 	}
-	q.App, q.Waits, q.Guest, s.cannotQueue = b.App, false, nil, q.IsTCP
-	c := r.reserveBest(t, b.App, &q, Only{Region: b.Region}, &s)
+	q.App, q.Waits, q.Guest, o.client.cannotQueue = b.App, false, nil, q.IsTCP
+	c := r.reserveBest(t, b.App, &q, Only{Region: b.Region}, &o, findings{})
 	if c.Backend != nil && c.Backend.App != b.App { // the table has just changed
 		c.Slot.Release(0)
 		return Choice{}

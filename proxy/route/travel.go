@@ -59,7 +59,7 @@ func (s *selection) expectedHold(t *Target) time.Duration {
 	if isNewWait := since == 0 || now-u.lastAwaited.Load() > int64(stuckAfter); isNewWait {
 		since = now
 	}
-	if !s.dryRun {
+	if s.purpose == toConnect {
 		u.awaitedSince.Store(since)
 		u.lastAwaited.Store(now)
 	}
@@ -74,7 +74,7 @@ func (s *selection) weighTravel(full []Target, trip time.Duration) {
 	if trip < 0 { // the client's region was farther from this POP than the next one is
 		s.travel.cost = 0
 	}
-	if trip <= 0 || s.cannotQueue || s.ranking || s.sharers.peers.Load() == 0 {
+	if trip <= 0 || s.client.cannotQueue || s.purpose == toRank || s.sharers.peers.Load() == 0 {
 		return
 	}
 	var near *Target
@@ -99,21 +99,21 @@ func (s *selection) weighTravel(full []Target, trip time.Duration) {
 }
 
 // staysNear reports whether the request waits for a nearer region, instead of looking at the next one.
-func (s *selection) staysNear() bool { return s.waitsForRight && s.travel.stay > 0 }
+func (o *pickOptions) staysNear(t travel) bool { return o.client.waitsForRight && t.stay > 0 }
 
-// explainTravel returns in words what keeps a request from the farther regions of its app, or "" if nothing does.
-func (s *selection) explainTravel(p *appBackends) string {
-	if s.travel.full == nil {
+// explain returns in words what keeps a request from the farther regions of its app, or "" if nothing does.
+func (t travel) explain(p *appBackends, now time.Time) string {
+	if t.full == nil {
 		return ""
 	}
-	full := s.travel.full.Backend.Region
+	full := t.full.Backend.Region
 	var sentences []string
-	if s.travel.stay > 0 {
+	if t.stay > 0 {
 		const text = "A request first waits up to %d ms for a slot in %s, because a farther backend would not be quicker."
-		sentences = append(sentences, fmt.Sprintf(text, s.travel.stay.Milliseconds(), full))
+		sentences = append(sentences, fmt.Sprintf(text, t.stay.Milliseconds(), full))
 	}
 	for _, g := range p.groups {
-		if g.region != full && g.demand.load.isBusy(s.travel.cost, s.now) {
+		if g.region != full && g.demand.load.isBusy(t.cost, now) {
 			sentences = append(sentences, fmt.Sprintf("Region %s needs its slots for its own requests, so it takes none that overflow from %s.", g.region, full))
 		}
 	}

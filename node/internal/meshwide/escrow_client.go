@@ -100,7 +100,7 @@ func (c *EscrowClient) update(now time.Time) {
 	c.rights.SetMesh(mesh)
 	demands := make([]escrow.Demand, len(needs))
 	for i, n := range needs {
-		demands[i] = escrow.Demand{Backend: n.Backend, Limit: n.Limit, Spare: n.Spare, Places: n.Slot.Rights()}
+		demands[i] = escrow.Demand{Backend: n.Backend, Limit: n.Limit, Spare: n.Spare, Slots: n.Slot.Rights()}
 		if q := c.queues[n.Backend]; q != nil {
 			demands[i].Waiting, demands[i].Urgent = q.waiting, q.urgent > 0
 		}

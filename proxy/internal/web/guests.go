@@ -132,7 +132,9 @@ func (x *outbound) describeGuest(g *regional.Guest, out *http.Request) upstream.
 		App: x.choice.Backend.App, MayMove: g.Binding == regional.Preferred, Method: out.Method, Client: x.route.Client, Local: x.client.local,
 		Waited: x.pickedAt.Sub(x.goal.Since), MaxWait: g.MaxWait(), ConnectTimeout: x.site.connectTimeout(), JobTime: x.site.jobTime(x.request),
 		FreesStream: x.site.service.FreeStreams && out.Method == http.MethodGet,
-		MayRepeat:   x.mayLeaveSilent(out), HasOtherApp: x.hasOtherApp(),
+		MayRepeat:   x.mayLeaveSilent(out),
+		// The home knows nothing of a canary or a fallback, for which the guest could leave a silent backend.
+		HasOtherApp: x.silence().isOn() && x.server.cfg.Router.HasOtherApp(x.choice.Backend, x.goal.Query, x.pickedAt),
 	}
 	if g.Binding != regional.Unbound {
 		r.Backend = x.choice.Backend.ID
@@ -180,7 +182,7 @@ func (countedAtHome) Answered(bool)      {}
 type viaHome struct{}
 
 func (viaHome) send(x *outbound, out *http.Request) (*http.Response, error) {
-	attempt := upstream.Attempt{Owner: x, Watch: x.watchHome(out), Request: out, Backend: x.choice.Backend, KeepsSlot: true, IsJob: x.site.isJob(out)}
+	attempt := upstream.Attempt{Owner: x, Watch: x.silence().ofHome(x.mayLeaveSilent(out)), Request: out, Backend: x.choice.Backend, KeepsSlot: true, IsJob: x.site.isJob(out)}
 	res, err := x.site.kept.Receive(x.ctx, &attempt, x.homeConn)
 	if err == nil && upstream.IsGuestSilence(res) && x.mayLeaveSilent(out) {
 		upstream.Reset(x.homeConn) // so that the home keeps the slot, because the backend may only pause

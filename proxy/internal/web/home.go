@@ -10,12 +10,13 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
-	"github.com/edgeproxy/edgeproxy/proxy/backlog"
 	"github.com/edgeproxy/edgeproxy/proxy/dialer"
 	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
+	"github.com/edgeproxy/edgeproxy/proxy/internal/overdue"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/upstream"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/silence"
 )
 
 // Home serves the guests of other POPs. They wait in the queues of this POP's own requests, and get only backends of its
@@ -72,16 +73,22 @@ type hosted struct {
 	request  upstream.GuestRequest
 	counters *counters
 
-	search       search.Search
-	choice       route.Choice // the reserved backend, if its Slot is not nil
-	pickedAt     time.Time
-	waitedInTurn bool
-	moves        int // see overdue.MaxMoves
-	turn         backlog.Turn
+	search search.Search
+	reservation
 }
 
 func (v *hosted) query() route.Query {
 	return route.Query{App: v.request.App, Client: v.request.Client.Addr(), IsHosted: true}
+}
+
+func (v *hosted) silence() silenceWatch { return silenceWatch{v.server, &v.reservation, v} }
+
+// overdueClient implements watchedRequest. The guest has a further attempt at its own POP.
+func (v *hosted) overdueClient() overdue.Client {
+	return overdue.Client{
+		Client: silence.Client{IsBound: v.request.Backend != "", HasAttempt: true},
+		Query:  v.query(), Timeout: v.request.ConnectTimeout, HasOtherApp: v.request.HasOtherApp,
+	}
 }
 
 // connect reserves a slot, and connects to its backend. It returns nil if there is none.
@@ -131,11 +138,30 @@ func (v *hosted) reserve(ctx context.Context, goal *search.Goal) bool {
 	return true
 }
 
+// dialUnlessSilent is dial, but holds the guest while its backend is in doubt. It can swap the backend.
+func (v *hosted) dialUnlessSilent(ctx context.Context) (net.Conn, error) {
+	for watch := v.silence(); ; v.moves++ {
+		if watch.isInDoubt(time.Now()) {
+			keepsBackend := watch.hold(ctx)
+			v.pickedAt = time.Now() // the hold is not the backend's time
+			if !keepsBackend || !dispatch.TakesGuests(v.choice.Backend) {
+				return nil, overdue.ErrSilent
+			}
+		}
+		if conn, err := v.dial(ctx); err != errInterrupted {
+			return conn, err
+		}
+	}
+}
+
 func (v *hosted) dial(ctx context.Context) (_ net.Conn, err error) {
 	if v.turn, err = v.server.cfg.OverloadGates.Of(v.choice.Backend).Enter(ctx, nil); err != nil {
 		return nil, err
 	}
-	conn, err := v.dialWatched(ctx)
+	to := destination{choice: v.choice, client: v.request.Client}
+	conn, err := v.silence().dial(ctx, true, func(ctx context.Context) (net.Conn, error) {
+		return v.server.dial(ctx, to, dialer.HTTP1, v.request.ConnectTimeout, upstream.Early{})
+	})
 	v.turn.Dialed(err)
 	return conn, err
 }
@@ -144,7 +170,7 @@ func (v *hosted) dial(ctx context.Context) (_ net.Conn, err error) {
 func (v *hosted) relay(client context.Context, message []byte, stream dialer.GuestStream, backend net.Conn) error {
 	v.counters.hosted.Add(1)
 	slot, app, hasResponded := v.choice.Slot, v.choice.Backend.App, false
-	err := upstream.RelayGuest(client, &v.request, message, stream, backend, v.watch(), func(res *http.Response) {
+	err := upstream.RelayGuest(client, &v.request, message, stream, backend, v.silence().ofBackend(v.request.MayRepeat), func(res *http.Response) {
 		hasResponded = true
 		slot.Served()
 		v.turn.Responded()

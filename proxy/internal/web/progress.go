@@ -61,10 +61,10 @@ func (x *outbound) checkWaitLocked(now time.Time) {
 	p.longest = max(p.longest, p.length)
 	p.overdue = p.overdue || x.outcomes().Waits(x.wait(p.length))
 	if !begun && x.outcomes().IsLate(x.wait(p.length)) {
-		x.doubt(true)
+		x.outliers().doubt(true)
 	}
 	if !begun {
-		x.checkAffinityLocked(now)
+		x.sticky.checkAffinityLocked(x, now)
 	}
 }
 
@@ -77,7 +77,7 @@ func (x *outbound) blame(err error) *failure.Error {
 		w := x.wait(0)
 		w.Backend = slot.Streak()
 		x.outcomes().AddBreak(w)
-		x.doubt(false)
+		x.outliers().doubt(false)
 	}
 	if slot.SpeaksTLS() || strings.Contains(err.Error(), `"\x15\x03`) { // a TLS alert, as upstream.http1Reader.peekHead quotes it
 		return failure.SpeaksTLS

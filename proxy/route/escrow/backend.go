@@ -42,12 +42,12 @@ type backendState struct {
 
 // setDemand sets what this POP needs of the backend.
 func (b *backendState) setDemand(d Demand) {
-	if d.Places != b.Places {
+	if d.Slots != b.Slots {
 		// The backend was deleted and added again. That happens only while this POP has no connections
 		// with it, so no right is in use.
 		b.rights = 0
-		d.Places.Hold(b.holding)
-		d.Places.Offer(b.lastGrant.Some)
+		d.Slots.Hold(b.holding)
+		d.Slots.Offer(b.lastGrant.Some)
 	}
 	b.Demand = d
 	b.updateHold()
@@ -59,17 +59,17 @@ func (b *backendState) updateHold() {
 	holding := b.Limit > 0 && (b.lastGrant.Short || b.lastGrant.Limit > b.Limit)
 	if holding != b.holding {
 		b.holding = holding
-		b.Places.Hold(holding)
+		b.Slots.Hold(holding)
 	}
 }
 
 // giveBackUnused gives back the rights of ended connections that are withheld, and unused ones
 // beyond spareTarget.
 func (b *backendState) giveBackUnused() {
-	b.rights -= b.Places.Ended()
-	keep, spare := b.spareTarget(), b.Places.Spare()
+	b.rights -= b.Slots.Ended()
+	keep, spare := b.spareTarget(), b.Slots.Spare()
 	if spare > 2*keep || spare > keep && (b.holding || b.lastGrant.Tight) {
-		b.rights -= b.Places.GiveBack(spare - keep)
+		b.rights -= b.Slots.GiveBack(spare - keep)
 	}
 }
 
@@ -86,7 +86,7 @@ func (b *backendState) spareTarget() int64 {
 
 // heldRights returns how many rights count against the limit as this POP's. Connections from before
 // there was a limit count too.
-func (b *backendState) heldRights() int64 { return b.rights + max(0, -b.Places.Spare()) }
+func (b *backendState) heldRights() int64 { return b.rights + max(0, -b.Slots.Spare()) }
 
 // wantedRights returns how many rights to ask the home for, or 0 to ask for none. It asks once half of the
 // unused rights are taken.
@@ -94,7 +94,7 @@ func (b *backendState) wantedRights() int64 {
 	if b.holding && b.lastGrant.Tight && b.Urgent { // for its next turn, in case none of its connections ends
 		return b.heldRights() + 1
 	}
-	spare, target := max(0, b.Places.Spare()), b.spareTarget()
+	spare, target := max(0, b.Slots.Spare()), b.spareTarget()
 	if 2*spare > target || target == 0 {
 		return 0
 	}
@@ -154,7 +154,7 @@ func (b *backendState) followTerm(t Term, now time.Time) {
 // startTerm sets the term and resets what belongs to the one before. It keeps the rights.
 func (b *backendState) startTerm(t Term) {
 	b.term, b.grantNumber, b.ackedSeq, b.lastGrant.Some, b.lastGrant.Tight = t, 0, 0, false, false
-	b.Places.Offer(false)
+	b.Slots.Offer(false)
 }
 
 // handleGrant applies a grant from a home. It ignores grants of earlier terms, but tells their
@@ -176,12 +176,12 @@ func (b *backendState) handleGrant(from string, g *Grant, now time.Time) {
 	if g.Life == b.parent.incarnation && g.Number > b.grantNumber {
 		b.grantNumber = g.Number
 		b.giveBackUnused()
-		b.Places.AddRights(g.Rights - b.rights)
+		b.Slots.AddRights(g.Rights - b.rights)
 		b.rights = g.Rights
 	}
 	if g.Seq > b.ackedSeq {
 		b.ackedSeq, b.lastGrant = g.Seq, *g
-		b.Places.Offer(g.Some)
+		b.Slots.Offer(g.Some)
 		b.updateHold()
 	}
 	b.sendClaim(now)

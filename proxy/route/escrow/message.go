@@ -109,7 +109,7 @@ type Demand struct {
 	Spare   int64 // unused rights to keep ready
 	Waiting int64 // clients that wait for a right
 	Urgent  bool  // they have no other backend
-	Places  Slots // another one than before only if that had no connections
+	Slots   Slots // another one than before only if that had no connections
 }
 
 // Mesh holds what this POP knows about the other POPs.

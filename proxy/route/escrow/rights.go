@@ -98,7 +98,7 @@ func (r *Rights) Tick(now time.Time, demands []Demand) []Message {
 	for _, id := range slices.Sorted(maps.Keys(r.backends)) {
 		b := r.backends[id]
 		if !seen[id] {
-			b.setDemand(Demand{Backend: id, Places: b.Places})
+			b.setDemand(Demand{Backend: id, Slots: b.Slots})
 		}
 		b.tick(now)
 		if since := b.updateIdleSince(now); !since.IsZero() && now.Sub(since) > forgetAfter {

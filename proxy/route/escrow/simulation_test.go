@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// testSlots implements Places: the connections of one POP.
+// testSlots implements Slots: the connections of one POP.
 type testSlots struct {
 	connections, spare, ended int64
 	holding, offered          bool
@@ -153,7 +153,7 @@ func (s *simulation) aliveFor(pop *testPOP) map[string]uint64 {
 }
 
 func (pop *testPOP) demand() Demand {
-	return Demand{Backend: testBackend, Limit: pop.limit, Spare: pop.spareTarget, Waiting: pop.waiting, Urgent: pop.waiting > 0, Places: pop.testSlots}
+	return Demand{Backend: testBackend, Limit: pop.limit, Spare: pop.spareTarget, Waiting: pop.waiting, Urgent: pop.waiting > 0, Slots: pop.testSlots}
 }
 
 func (s *simulation) tick(pop *testPOP) {
