@@ -28,7 +28,7 @@ var notModules = []component{
 	{"Go, with its standard library", "https://go.dev/dl/", "testdata/go", []string{"LICENSE", "PATENTS"}},
 	{"GNU C Library (glibc)", "https://sourceware.org/glibc/", "testdata/glibc", []string{"COPYRIGHT", "LICENSE"}},
 	{name: "SQLite, which is in the public domain", source: "https://sqlite.org/"},
-	{"uPlot", "https://github.com/leeoniya/uPlot", repoRoot + "/webpage/files", []string{"uplot.license.txt"}},
+	{"uPlot", "https://github.com/leeoniya/uPlot", repoRoot + "/node/internal/admin/webpage", []string{"uplot.license.txt"}},
 }
 
 var noticeName = regexp.MustCompile(`(?i)^((un)?licen[cs]e|notice|copying|copyright|patent|third.?party)s?([-._]|$)`)

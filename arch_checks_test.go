@@ -1,0 +1,225 @@
+package edgeproxy_test
+
+import (
+	"bytes"
+	"encoding/json"
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+)
+
+func TestImportsFollowTheRules(t *testing.T) {
+	for _, p := range packages(t) {
+		for _, path := range p.Imports {
+			if rule := checkImport(p.name(), path); rule != "" {
+				t.Errorf("%s imports %s: %s", p.name(), path, rule)
+			}
+		}
+	}
+}
+
+func TestTestsOfInternalImportNoOtherFolder(t *testing.T) {
+	for _, p := range packages(t) {
+		for _, path := range slices.Concat(p.TestImports, p.XTestImports) {
+			if ours, ok := strings.CutPrefix(path, module); ok && topFolder(p.name()) == "internal" && topFolder(ours) != "internal" {
+				t.Errorf("a test of %s imports %s", p.name(), ours)
+			}
+		}
+	}
+}
+
+func TestEveryPackageHasItsRow(t *testing.T) {
+	for _, p := range packages(t) {
+		if len(p.GoFiles) > 0 && rowOf(folders, p.name()) < 0 {
+			t.Errorf("%s belongs into one of these folders: %v", p.name(), folders)
+		}
+		if layer(p.name()) == layerJobs && rowOf(jobs, p.name()) < 0 {
+			t.Errorf("%s needs a row in the list jobs", p.name())
+		}
+	}
+}
+
+func TestRulesRejectWrongImports(t *testing.T) {
+	for _, c := range [][2]string{
+		{"mesh", module + "api"},
+		{"geo", module + "mesh"},
+		{"internal/loops", module + "proxy"},
+		{"internal/testkit", module + "mesh"},
+		{"proxy", module + "gossip/poplist"},
+		{"proxy", module + "crdt"},
+		{"gossip", module + "proxy/route"},
+		{"node", module + "cmd/edgeproxy/internal/lab"},
+		{"mesh/internal/new", module + "internal/sys"},
+		{"proxy/route", module + "proxy/dialer"},
+		{"proxy/dialer", module + "proxy/internal/cache"},
+		{"gossip", module + "gossip/peers"},
+		{"health/checker", module + "health/monitor"},
+		{"node/internal/new", module + "node"},
+		{"node/internal/certs/acme", module + "node/internal/tables"},
+		{"node/internal/tables/new", module + "health/monitor"},
+		{"node/internal/status/warnings", module + "node/internal/admin"},
+		{"api", module + "crdt/sqlite"},
+		{"gossip", module + "crdt/sqlite"},
+		{"proxy", module + "config"},
+		{"node/internal/links/mux", module + "gossip"},
+		{"node/internal/dns/nameserver", module + "proxy"},
+		{"gossip/internal/transport", module + "crdt"},
+		{"gossip/internal/meshclock", module + "gossip/internal/transport"},
+		{"node/internal/replication/clusterkeys", module + "node/internal/replication"},
+		{"node/internal/replication/clusterkeys", module + "crdt/sqlite"},
+		{"geo", "os"},
+		{"node/internal/registry/expiry", "github.com/rs/zerolog"},
+		{"proxy/route/internal/marks", module + "proxy/route/outlier"},
+		{"proxy/route/internal/marks", module + "mesh"},
+		{"proxy/internal/admission", module + "proxy/route"},
+		{"proxy/internal/admission", module + "proxy/internal/cache"},
+		{"proxy/internal/admission", module + "proxy/dialer"},
+		{"proxy/internal/upstream", module + "proxy/route"},
+		{"proxy/internal/upstream", module + "proxy/internal/search"},
+		{"proxy/internal/upstream", module + "mesh/httproute"},
+		{"node/internal/new", "github.com/hashicorp/serf/serf"},
+	} {
+		if checkImport(c[0], c[1]) == "" {
+			t.Errorf("%s may import %s", c[0], c[1])
+		}
+	}
+}
+
+func TestPureCodeReadsNoClock(t *testing.T) {
+	files := slices.Clone(pureFiles)
+	for _, p := range packages(t) {
+		for _, name := range p.GoFiles {
+			if isPure(p.name()) {
+				files = append(files, filepath.Join(p.name(), name))
+			}
+		}
+	}
+	for _, file := range files {
+		ast.Inspect(parse(t, file, 0), func(n ast.Node) bool {
+			switch n := n.(type) {
+			case *ast.ImportSpec:
+				if isImpure(strings.Trim(n.Path.Value, `"`)) {
+					t.Errorf("%s imports %s: the file is pure; take what it needs as an argument", file, n.Path.Value)
+				}
+			case *ast.SelectorExpr:
+				if x, ok := n.X.(*ast.Ident); ok && slices.Contains(clocks[x.Name], n.Sel.Name) {
+					t.Errorf("%s uses %s.%s: the file is pure; take the time as an argument", file, x.Name, n.Sel.Name)
+				}
+			}
+			return true
+		})
+	}
+}
+
+func TestEveryPackageHasOnePackageComment(t *testing.T) {
+	for _, p := range packages(t) {
+		with := slices.DeleteFunc(slices.Clone(p.GoFiles), func(name string) bool {
+			return parse(t, filepath.Join(p.Dir, name), parser.PackageClauseOnly|parser.ParseComments).Doc == nil
+		})
+		if len(p.GoFiles) > 0 && len(with) != 1 {
+			t.Errorf("%s: package comment in %v, want it in exactly one file", p.name(), with)
+		} else if len(with) == 1 && p.Name != "main" && !strings.HasPrefix(p.Doc, "Package "+p.Name+" ") {
+			t.Errorf("%s: the package comment begins with %.30q", p.name(), p.Doc)
+		}
+	}
+}
+
+func TestArchitecturePageNamesFilesThatExist(t *testing.T) {
+	page, err := os.ReadFile("docs/internals/architecture.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, m := range regexp.MustCompile("`([\\w/]+\\.go|\\w+/[\\w/]+)`").FindAllSubmatch(page, -1) {
+		if _, err := os.Stat(string(m[1])); err != nil {
+			t.Errorf("docs/internals/architecture.md is out of date: %v", err)
+		}
+	}
+}
+
+// goPackage is a package as "go list" describes it.
+type goPackage struct {
+	ImportPath, Dir, Name, Doc string
+	GoFiles, Imports           []string // without its tests
+	TestImports, XTestImports  []string
+}
+
+func (p goPackage) name() string { return strings.TrimPrefix(p.ImportPath, module) }
+
+func parse(t *testing.T, file string, mode parser.Mode) *ast.File {
+	t.Helper()
+	f, err := parser.ParseFile(token.NewFileSet(), file, nil, mode)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return f
+}
+
+var goList = sync.OnceValues(exec.Command("go", "list", "-json=ImportPath,Dir,Name,Doc,GoFiles,Imports,TestImports,XTestImports", "./...").Output)
+
+func packages(t *testing.T) (all []goPackage) {
+	t.Helper()
+	out, err := goList()
+	if err != nil {
+		t.Fatalf("go list: %v", err)
+	}
+	for d := json.NewDecoder(bytes.NewReader(out)); d.More(); {
+		var p goPackage
+		if err := d.Decode(&p); err != nil {
+			t.Fatal(err)
+		}
+		all = append(all, p)
+	}
+	return all
+}
+
+// Code that names one kind of guard forgets the next. It should ask for a httproute.Role. The test does not count code
+// about login servers or authorities as such, like their warnings, which uses the types of package httproute.
+func TestFewFilesNameAGuard(t *testing.T) {
+	names := regexp.MustCompile(`(Value\(|\[|Setting(:| [=!]=) )"(allow|user|forward_auth|client_ca)"|\.Users\(\)`)
+	reasons := map[string]string{
+		"proxy/internal/admission/admission.go":            "checks passwords",
+		"proxy/internal/web/login.go":                      "lets a preflight pass without a password",
+		"crdt/internal/lists/closed.go":                    "restores an allow, or locks a path",
+		"cmd/edgeproxy/route.go":                           "reads passwords and certificates",
+		"node/internal/meshwide/client_rules_countries.go": "finds countries",
+		"node/internal/admin/effects/mistakes.go":          "finds allows without a common client",
+	}
+	for _, p := range packages(t) {
+		for _, name := range p.GoFiles {
+			text, _ := os.ReadFile(filepath.Join(p.Dir, name))
+			if found := names.Find(text); found != nil && p.name() != "mesh/httproute" && reasons[p.name()+"/"+name] == "" {
+				t.Errorf("%s/%s has %s: ask for a role instead", p.name(), name, found)
+			}
+		}
+	}
+}
+
+// mayReadAllBackends has the files that do so for a request about all of them, or after a rare event.
+var mayReadAllBackends = []string{
+	"mesh/snapshot.go", "proxy/route/table.go", "health/monitor/assign.go", "node/internal/dns/relayed.go",
+	"node/internal/admin/backend_views.go", "node/internal/status/metrics/apps.go", "node/internal/status/warnings/places.go",
+}
+
+func TestFewFilesReadAllBackends(t *testing.T) {
+	readsAll := regexp.MustCompile(`\b(Backends|snap|Snapshot\(\))\.All\(\)`)
+	for _, p := range packages(t) {
+		for _, name := range p.GoFiles {
+			file := filepath.Join(p.name(), name)
+			source, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if readsAll.Match(source) && !slices.Contains(mayReadAllBackends, file) {
+				t.Errorf("%s reads all backends: for each change or each second, use Since, Where or Lookup of mesh.Backends", file)
+			}
+		}
+	}
+}
