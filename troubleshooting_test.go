@@ -4,6 +4,7 @@ import (
 	"go/ast"
 	"go/token"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -27,7 +28,7 @@ func inspectProduct(t *testing.T, visit func(file string, n ast.Node) bool) {
 			continue
 		}
 		for _, name := range p.GoFiles {
-			ast.Inspect(p.parse(t, name, 0), func(n ast.Node) bool { return visit(p.name()+"/"+name, n) })
+			ast.Inspect(parse(t, filepath.Join(p.Dir, name), 0), func(n ast.Node) bool { return visit(p.name()+"/"+name, n) })
 		}
 	}
 }

@@ -19,13 +19,13 @@ import (
 // This file opens the sockets at which a POP serves clients, its API and DNS, or inherits them from
 // systemd or the process before this one.
 //
-//	s := node.newSockets(inherited, &previous, log)
+//	s := newSockets(inherited, &previous, log)
 //	err := s.Open(ctx, cfg)
 //	defer s.Close()
 //
-// Package listeners opens the addresses of the services. socketSet only has those that were inherited.
+// Package listeners opens the addresses of the services. A socketSet only has those that were inherited.
 
-// socketSet are the sockets of a POP.
+// socketSet has the sockets of a POP.
 type socketSet struct {
 	Clients  *net.TCPListener              // default listener; nil if it is off
 	Shared   []*net.TCPListener            // inherited, with the same address as Clients

@@ -1,7 +1,7 @@
 // Package monitor finds out which backends are down: it checks those that are assigned to this POP,
 // exchanges the results with the other POPs, and passes the combined result to the router.
 //
-//	m := monitor.New(health.Config{Self: self, Incarnation: 7, DefaultCheck: check}, router, overlay, feed, log)
+//	m := monitor.New(monitor.Config{Self: self, Incarnation: 7, DefaultCheck: check}, router, overlay, feed, log)
 //	go m.Run(ctx)
 //	m.SetMembers(pops)             // after each change of the membership
 //	m.FollowSnapshot(added, now)   // after each new snapshot

@@ -12,8 +12,8 @@ import "sync/atomic"
 //	answer.Record(askedAt, now)     // at the client's POP
 //	answer.Applies(fullSince, now)  // a pick leaves the backend out
 //
-// "Full" is no failure of the backend. Package route has a LinkCount and a LinkAnswer for each backend, and still chooses by
-// shares and reported counts. This package has no clock and does no I/O. Its types are safe for concurrent use, and
+// "Full" is no failure of the backend. Each Slot has a LinkCount and a LinkAnswer, and a pick still chooses by
+// shares and reported counts. Both types are safe for concurrent use, and
 // their zero values are ready.
 
 // LinkCount is the number of slots that TCP clients of other POPs hold at a backend of this POP.

@@ -1,7 +1,7 @@
 package route
 
 // This file counts the WebSockets and event streams at backends that have a hard limit, and judges whether
-// they leave too few slots for other requests. It also describes crowded backends. Package route keeps the counts.
+// they leave too few slots for other requests. It also describes crowded backends. Each Slot keeps its counts.
 
 // Streams counts the open streams of one backend. Its JSON passes between processes of different versions.
 type Streams struct {

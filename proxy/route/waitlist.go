@@ -19,7 +19,7 @@ import (
 //	<-list.Nudges()      // the reporter: wait until list.Earliest, call Router.Report, send the report,
 //	list.Serve()         // and let the queues use the new ceilings
 //
-// Package route decides which POP gets a slot, and how often the reporter may be nudged.
+// The Router decides which POP gets a slot, and how often the reporter may be nudged.
 
 // WaitQueue holds requests that wait for a slot.
 type WaitQueue interface {

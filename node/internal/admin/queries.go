@@ -22,7 +22,7 @@ import (
 // for SQLite. The process shares no lock with the POP and ends with it.
 //
 //	answer, err := admin.RunQuery(ctx, command, admin.QueryRequest{DB: path, SQL: "SELECT …"}, log) // in the POP
-//	reply := admin.AnswerQuery(ctx, request)                                                     // in the process
+//	reply := admin.AnswerQuery(ctx, request)                                                        // in the process
 
 const (
 	// timeout is the time after which the process of a query is killed. It includes

@@ -6,7 +6,7 @@ import (
 	"net/http"
 )
 
-// This file is the web page of a POP, which shows the mesh and changes nothing.
+// This file serves the web page of a POP, which shows the mesh and changes nothing.
 //
 // The page asks the POP's API for everything, and no other host. Without a token it shows what
 // the API tells everybody, or asks for one. Its own files are the same for everybody, so they need none.

@@ -11,7 +11,7 @@ import (
 // This file makes sure that only one daemon runs on a routing database.
 //
 //	l, err := installation.AcquireLock("routing.db") // ErrLocked if another daemon runs
-//	err = l.SetHolder("us-1")            // for the error message of a second daemon
+//	err = l.SetHolder("us-1")                        // for the error message of a second daemon
 //	l.Release()
 //
 // The lock is the file <db>.lock. The kernel releases it when the process ends for any reason, so a file

@@ -78,8 +78,7 @@ type LoopGuard interface {
 	Allows(addr netip.Addr) bool
 }
 
-// Links has the links between a POP and all others. It implements proxy.Links and
-// warnings.Links.
+// Links has the links between a POP and all others. It implements proxy.Links.
 type Links struct {
 	*mux.Mux
 	cfg       Config

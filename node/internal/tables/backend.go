@@ -14,7 +14,7 @@ import (
 // functions run in the caller's transaction.
 //
 //	columns, options, err := tables.BackendWithDefaults(tx, columns, options) // if the backend is new
-//	b, err := tables.ParseBackend(id, row, columns, options) // the backend after the change
+//	b, err := tables.ParseBackend(id, row, columns, options)              // the backend after the change
 //	err = tables.PutBackend(tx, id, columns, options)
 //	err = tables.DeleteBackend(tx, id)
 //

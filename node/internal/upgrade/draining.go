@@ -20,7 +20,7 @@ import (
 // other POPs.
 //
 //	stop := upgrade.AnnounceDraining(conn, connections) // in an older process, until the next one serves
-//	upgrade.DrainingReport(conn, connections)           // from then on, until it has no connections
+//	upgrade.ReportDraining(conn, connections)           // from then on, until it has no connections
 //
 //	var p upgrade.DrainingProcesses // in every newer process
 //	err := p.Start(sockets, &router.Slots)

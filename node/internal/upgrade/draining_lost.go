@@ -63,7 +63,7 @@ func (p *DrainingProcesses) answer(conn net.Conn, m message) {
 	}
 }
 
-// ReadLost calls end for each answer to DrainingReport on conn, until conn is closed.
+// ReadLost calls end for each answer to ReportDraining on conn, until conn is closed.
 func ReadLost(conn net.Conn, end func(Lost)) {
 	buf := make([]byte, 128<<10)
 	for {

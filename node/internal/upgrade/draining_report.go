@@ -53,7 +53,7 @@ func (m *message) count(id string) DrainingCount {
 	return DrainingCount{Slots: max(m.Counts[id], 0), Streams: m.Streams[id], Links: max(m.Links[id], 0)}
 }
 
-// AnnounceDraining is DrainingReport for the time in which this process still admits clients, so that the next one starts with its counts
+// AnnounceDraining is ReportDraining for the time in which this process still admits clients, so that the next one starts with its counts
 // and knows that they can rise. It sends the first list before it returns. stop returns after the last one.
 func AnnounceDraining(conn net.Conn, connections func() (counts map[string]DrainingCount, open bool)) (stop func()) {
 	send := func() {
@@ -71,9 +71,9 @@ func AnnounceDraining(conn net.Conn, connections func() (counts map[string]Drain
 	return func() { cancel(); sender.Wait() }
 }
 
-// DrainingReport reports to the newer processes how many connections to each backend are still open in this
+// ReportDraining reports to the newer processes how many connections to each backend are still open in this
 // process. It returns when connections returns false for open, which means that there are none.
-func DrainingReport(conn net.Conn, connections func() (counts map[string]DrainingCount, open bool)) {
+func ReportDraining(conn net.Conn, connections func() (counts map[string]DrainingCount, open bool)) {
 	<-time.After(lastAdmissions)
 	for {
 		counts, open := connections()

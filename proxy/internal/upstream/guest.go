@@ -11,10 +11,10 @@ import (
 
 // This file has what two POPs say to each other about a request that takes its slot at the second one, its home.
 //
-//	the guest's POP                        the home
-//	EncodeGuest(request, message)       →       ReadGuest, and then wait for a slot and connect
-//	ReadGuestVerdict                    ←       WriteGuestVerdict
-//	reads the backend's response   ←       RelayGuest, and then release the slot
+//	the guest's POP                    the home
+//	EncodeGuest(request, message)  →   ReadGuest, and then wait for a slot and connect
+//	ReadGuestVerdict               ←   WriteGuestVerdict
+//	reads the backend's response   ←   RelayGuest, and then release the slot
 //
 // The message is the HTTP request as the backend gets it. The home does not read it: the guest's POP has applied all
 // routes and guards. The home sends it to a backend only after a verdict that names one. So after any other

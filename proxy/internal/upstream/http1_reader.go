@@ -20,11 +20,11 @@ import (
 // It first waits for the whole header. It parses a plain response itself, because that is faster, and leaves any other
 // to net/http. For a plain response both give the same result, which FuzzReadResponse checks.
 //
-// net/http reads as a client does, so the package adds what a proxy needs:
+// net/http reads as a client does, so an http1Reader adds what a proxy needs:
 //
 //   - It removes blanks before the colon of a field (RFC 9112, 5.1).
 //   - It keeps the header Connection also if that has "close", so that the caller can drop the fields that it lists.
-//   - It refuses a body in chunks that net/http would pass on undecoded (chunks.go).
+//   - It refuses a body in chunks that net/http would pass on undecoded (http1_chunks.go).
 
 var errTwoFramings = errors.New("the response has both Transfer-Encoding and a Content-Length with a blank before its colon")
 

@@ -14,7 +14,7 @@ import (
 //	m.Update(map[string]int{"web": 1}, now.Add(time.Second))
 //	losses := m.Losses()                       // web: 1 of 12 is left
 //
-// The package computes. The caller counts the backends, and finds out why they are gone.
+// It only computes. The caller counts the backends, and finds out why they are gone.
 
 const (
 	// window is the time for which earlier counts matter, so that several small losses count as one.
