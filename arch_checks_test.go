@@ -106,7 +106,10 @@ func TestPureCodeReadsNoClock(t *testing.T) {
 		ast.Inspect(parse(t, file, 0), func(n ast.Node) bool {
 			switch n := n.(type) {
 			case *ast.ImportSpec:
-				if isImpure(strings.Trim(n.Path.Value, `"`)) {
+				path := strings.Trim(n.Path.Value, `"`)
+				ours, isOurs := strings.CutPrefix(path, module)
+				readsMembers := filepath.Dir(file) == "gossip/poplist" && ours == "gossip/membership"
+				if isImpure(path) || isOurs && layer(ours) != layerPure && !readsMembers {
 					t.Errorf("%s imports %s: the file is pure; take what it needs as an argument", file, n.Path.Value)
 				}
 			case *ast.SelectorExpr:

@@ -15,7 +15,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/admin"
 	"github.com/edgeproxy/edgeproxy/node/internal/datalayer"
-	"github.com/edgeproxy/edgeproxy/node/internal/installation"
 	"github.com/edgeproxy/edgeproxy/node/internal/tables"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/edgeproxy/edgeproxy/wg/device"
@@ -25,15 +24,12 @@ import (
 // File is a routing database without a daemon. The command line uses it.
 type File struct {
 	db datalayer.Database
-	fileAdmin
+	admin.Admin
 }
-
-// fileAdmin is embedded under this name, so that the field is not exported.
-type fileAdmin = admin.Admin
 
 // Status implements api.POP.
 func (f *File) Status(ctx context.Context) (api.Status, error) {
-	st, err := f.fileAdmin.Status(ctx)
+	st, err := f.Admin.Status(ctx)
 	st.Reasons = append(st.Reasons, "no daemon is running: this status is read from the database file")
 	return st, err
 }
@@ -73,34 +69,12 @@ func OpenFile(ctx context.Context, cfg *config.Config) (*File, error) {
 	if listen == config.Off {
 		listen = ""
 	}
-	f.fileAdmin = admin.New(admin.Config{App: cfg.App, Countries: countries, Listen: listen, Now: time.Now, NoMarks: true}, router, &f.db)
+	f.Admin = admin.New(admin.Config{App: cfg.App, Countries: countries, Listen: listen, Now: time.Now, NoMarks: true}, router, &f.db)
 	return f, nil
 }
 
 // Close closes the database.
 func (f *File) Close() error { return f.db.Store().Close() }
-
-// Finding is a problem that Check found.
-type Finding struct {
-	Where   string // file, or table and row
-	Problem string
-}
-
-// Check opens the files that cfg names and returns all problems. It writes nothing. A
-// database that does not exist is a problem.
-func Check(ctx context.Context, cfg *config.Config) []Finding {
-	var found []Finding
-	if err := installation.CheckLeft(cfg.DBPath, cfg.Drain, false); err != nil {
-		found = append(found, Finding{Where: "start", Problem: err.Error()})
-	}
-	for _, f := range checkFiles(ctx, cfg, Addrs{Listen: cfg.Listen, API: cfg.APIAddr, Gossip: cfg.GossipAddr, Sync: cfg.SyncAddr, DNS: cfg.DNSListen()}.purposes()) {
-		found = append(found, Finding(f))
-	}
-	return found
-}
-
-// CheckAdvice returns advice on cfg and the database that it names. Unlike a Finding, it needs no action.
-func CheckAdvice(ctx context.Context, cfg *config.Config) []string { return fileAdvice(ctx, cfg) }
 
 // WGFileForRunning adapts an exported file to a running interface of this machine, see
 // device.ForRunning.

@@ -121,15 +121,13 @@ func newProxyParts(p *backendParts, certificates *certs.Certificates) (*proxyPar
 	toPOPs.UseProxy(server)
 	server.RequestLog().Month.SetFile(cfg.DBPath + ".traffic")
 	rateCfg := meshwide.RateLimitsConfig{Self: self, Peers: &p.db, Paths: p.db.Paths, Snapshot: p.router.Snapshot, MeshTime: p.meshTime}
-	built := &proxyParts{
+	return &proxyParts{
 		backendParts: p, certs: certificates, links: toPOPs, rightsClient: rights, server: server,
 		bindings:    meshwide.NewBindingKeeper(p.affinity, p.router, server),
 		keySharer:   meshwide.NewKeySharer(p.affinity.Keys(), p.router, &p.db, p.db.Paths, cfg.FanoutLimit),
 		rateLimits:  meshwide.NewRateLimits(rateCfg, server.RateLimits(), p.logOf("limits")),
 		clientRules: meshwide.NewClientRules(meshwide.ClientRulesConfig{App: cfg.App, Now: p.meshTime, Write: p.db.Write}, p.router, server),
-	}
-	built.configure()
-	return built, nil
+	}, nil
 }
 
 // parts add the listeners, the questions among POPs, and what watches the proxy.
@@ -160,7 +158,7 @@ func newParts(p *proxyParts) *parts {
 	cfg, self := p.cfg, p.self.Node
 	httpServer := certs.NewHTTPServer(p.router)
 	ports := listeners.New(listeners.Config{
-		Node: self, App: cfg.App, Inherited: p.sockets.Services, Certificates: p.certs.Store, CertDir: cfg.CertDir,
+		Node: self, App: cfg.App, Certificates: p.certs.Store, CertDir: cfg.CertDir,
 		HTTPAddr: p.httpAddr(), HTTP: httpServer, FreePorts: p.opts.FreePorts, OnResize: p.setListenerCount,
 	}, p.server, p.router, p.affinity, p.log)
 	catchUp := func(ctx context.Context) error { return p.catchUp(ctx, ports) }
@@ -170,7 +168,7 @@ func newParts(p *proxyParts) *parts {
 	loads := &connections.Loads{Self: p.self, Router: p.router, Mesh: &p.db, Outcomes: outcomes,
 		Local: replication.NewLoad(self, p.installation.Incarnation, p.router, p.health)}
 	purgesCfg := meshwide.PurgesConfig{Peers: &p.db, Snapshot: p.router.Snapshot, Now: p.meshTime, Write: p.db.Write, Drop: p.server.Purge}
-	popsCfg := pops.Config{Self: self, Version: p.opts.Version, Listen: p.addrs.Listen, Now: p.meshTime, State: p.readiness.State,
+	popsCfg := pops.Config{Self: self, Version: p.opts.Version, Listen: p.listenAddr, Now: p.meshTime, State: p.readiness.State,
 		Load: loads.POPs, Paths: p.db.Paths, Write: p.db.Write}
 	alertsCfg := alerts.Config{Self: self, File: cfg.DBPath + ".alerts", DB: &p.db, Guard: p.loopGuard, Snapshot: p.router.Snapshot, Now: p.meshTime}
 	return &parts{

@@ -107,6 +107,8 @@ func (p *process) saveIdentity(lockErr error) error {
 	return err
 }
 
+func (p *process) listenAddr() string { return p.addrs.Listen }
+
 func (p *process) reservedAddrs() map[string]string { return p.addrs.purposes() }
 
 // purposes returns the purpose of each address that is set.
@@ -163,7 +165,8 @@ func (p *process) meshTime() time.Time {
 
 // configuredPOP returns this POP as its configuration describes it, which needs no mesh.
 func (p *process) configuredPOP() poplist.POP {
-	return poplist.POP{Name: p.self.Node, Region: p.self.Region, Position: p.self.Position, Addr: p.cfg.AdvertiseAddr, PublicAddrs: p.cfg.PublicAddrs, NameServer: len(p.cfg.PublicZones) > 0}
+	return poplist.POP{Name: p.self.Node, Region: p.self.Region, Position: p.self.Position,
+		Addr: p.cfg.AdvertiseAddr, PublicAddrs: p.cfg.PublicAddrs, NameServer: len(p.cfg.PublicZones) > 0}
 }
 
 func (p *process) connectTimeout() time.Duration { return p.latest.Load().ConnectTimeout }

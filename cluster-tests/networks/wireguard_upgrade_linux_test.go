@@ -4,6 +4,7 @@ package networks
 
 import (
 	"fmt"
+	"net"
 	"strings"
 	"testing"
 	"time"
@@ -45,6 +46,26 @@ func TestOverlayNetUpgrade(t *testing.T) {
 		}
 		n.CheckLongLines(t, "on-laptop")
 	})
+}
+
+// A stopped POP has no TUN device, so it must create that before it opens its sockets.
+func TestOverlayNetListensAtItsOwnAddress(t *testing.T) {
+	needs.Declare(t, needs.Root)
+	n := harness.StartWG(t, "tun", threeRegions, 3)
+	defer n.LogIfFailed()
+	p := n.POPs[1]
+	device, err := p.WG()
+	if err != nil {
+		t.Fatal(err)
+	}
+	own, _, _ := strings.Cut(device.Addresses[0], "/")
+	addr := net.JoinHostPort(own, "5353")
+	p.Stop(t)
+	p.SetEnv("EDGEPROXY_DNS_ADDR", addr)
+	p.Start(t)
+	if listening := n.MustRunIn(t, 1, "ss", "-Hlnt"); !strings.Contains(listening, addr) {
+		t.Errorf("nothing listens at %s:\n%s", addr, listening)
+	}
 }
 
 // TestOverlayNetTampered: a POP undoes changes that somebody makes to its

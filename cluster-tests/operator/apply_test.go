@@ -61,6 +61,10 @@ func TestApplyInAMesh(t *testing.T) {
 	} {
 		mustApply(t, b, 0, writeMeshFile(t, saved), "--prune", "--dry-run")
 	}
+	pasted := "services:\n  web: {}\nbackends:\n  a:\n    app: web\u00a0\n"
+	if r := a.MustRequest(t, "POST", "/api/v1/apply?prune=true", pasted); !strings.Contains(r.Body, "line 5: has a no-break space") {
+		t.Errorf("a no-break space: %d %s", r.Code, r.Body)
+	}
 	if r := a.MustRequest(t, "POST", "/api/v1/apply?prune=maybe", text); r.Code != http.StatusBadRequest {
 		t.Errorf("an invalid parameter: %d %s", r.Code, r.Body)
 	}

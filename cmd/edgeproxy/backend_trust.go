@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"regexp"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -18,6 +19,11 @@ import (
 const maxTrustFile = 1 << 20
 
 var errLargeFile = errors.New("the file is larger than 1 MiB")
+
+var (
+	invisible   = regexp.MustCompile(`\p{Cf}`)
+	pemBoundary = regexp.MustCompile(`.*(BEGIN|END) CERTIFICATE.*`)
+)
 
 // readTrust replaces the name of a file in --trust by its certificates, because the other POPs lack the file.
 func readTrust(set *api.Patch) error {
@@ -68,6 +74,15 @@ func readPEM(name string) (string, error) {
 	if _, err := x509.ParseCertificate(data); err == nil {
 		data = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: data})
 	}
-	// Package pem would skip a block after a byte order mark, as in two files that were joined.
-	return strings.TrimSpace(strings.ReplaceAll(human.DecodeFile(string(data)), "\ufeff", "")), err
+	if err != nil {
+		return "", err
+	}
+	// Package pem silently skips a block with an invisible character, as in two files with byte order marks that were joined.
+	text := invisible.ReplaceAllString(human.DecodeFile(string(data)), "")
+	for _, line := range pemBoundary.FindAllString(text, -1) {
+		if _, err := human.ReadSecret(line); err != nil {
+			return "", fmt.Errorf("%s %w", name, err)
+		}
+	}
+	return strings.TrimSpace(text), nil
 }

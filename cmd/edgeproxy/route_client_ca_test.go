@@ -46,3 +46,17 @@ func TestOnlyClientCARejectsALargeFile(t *testing.T) {
 		}
 	}
 }
+
+func TestCertificateWithTypographicDashesIsNotSkipped(t *testing.T) {
+	cert, _ := testkit.CertPEM(testkit.NewAuthority(t, "Devices", nil))
+	file := filepath.Join(t.TempDir(), "ca.crt")
+	if err := os.WriteFile(file, []byte("# “Devices”\n"+cert+strings.ReplaceAll(cert, "-----", "—–")), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	_, trustErr := readCertificates(file)
+	for _, err := range []error{trustErr, readAuthorities([]string{file})} {
+		if err == nil || !strings.Contains(err.Error(), "U+2014") {
+			t.Errorf("got %v, want an error that names the dash", err)
+		}
+	}
+}

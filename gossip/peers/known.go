@@ -11,6 +11,8 @@
 //	err = keys.Verify(hello) // for each peer that connects
 //
 // The caller reads the membership and decides when a POP is forgotten by name.
+//
+// It also keeps the expected POPs (roster.go) and the lost ones (lost.go).
 package peers
 
 import (

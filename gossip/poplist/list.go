@@ -6,6 +6,8 @@
 //
 // A List is immutable, with all its slices and maps. It is made from the members of the mesh and their
 // tags. Agents of Serf that are not POPs are left out. Package replication keeps the current list.
+//
+// It also has the positions of regions, and the round trips to them.
 package poplist
 
 import (

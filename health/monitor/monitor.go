@@ -17,6 +17,9 @@
 //
 // The pure package edgeproxy/health assigns the checks to POPs, and decides if their verdicts
 // disagree. Package edgeproxy/health/checker makes the checks.
+//
+// Outliers decides which backends are ejected (outliers.go, comparison.go). LoginTrials finds login servers that admit requests
+// without credentials (logins.go). Queues finds backends at which affinity keeps requests waiting (queues.go).
 package monitor
 
 import (

@@ -10,7 +10,13 @@ import (
 )
 
 // ParseDuration is like time.ParseDuration, but also knows days of 24 hours, as in "90d", and weeks, as in "2w".
-func ParseDuration(text string) (time.Duration, error) { return str2duration.ParseDuration(text) }
+func ParseDuration(text string) (time.Duration, error) {
+	d, err := str2duration.ParseDuration(text)
+	if err != nil {
+		return 0, fmt.Errorf("invalid duration %q: use a number with a unit, such as 90s, 15m or 1d12h", text)
+	}
+	return d, nil
+}
 
 // ParseDays is like ParseDuration, but returns false unless text has days or weeks, and is not negative.
 func ParseDays(text string) (time.Duration, bool) {

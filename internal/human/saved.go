@@ -9,10 +9,10 @@ import (
 	"golang.org/x/text/transform"
 )
 
-// DecodeFile returns a text file in UTF-8, without its byte order mark. It decodes UTF-16 that has one.
+// DecodeFile returns a text file in UTF-8, without its byte order mark. It decodes UTF-16 that has one. Invalid bytes become U+FFFD.
 func DecodeFile(file string) string {
-	text, _, _ := transform.String(unicode.BOMOverride(unicode.UTF8.NewDecoder()), file) // invalid bytes become U+FFFD
-	return text
+	text, _, _ := transform.String(unicode.BOMOverride(transform.Nop), file) // it has no errors
+	return strings.ToValidUTF8(text, "\ufffd")
 }
 
 // typographic matches the dashes and quotes that editors make of those of ASCII, and invisible characters.

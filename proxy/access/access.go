@@ -10,6 +10,8 @@
 // for the client's app decides. A client that no rule matches may connect.
 //
 // The package does no I/O and reads no clock. Rules are immutable.
+//
+// A Guard also checks this POP's own lists of prefixes, and limits each client's open and new connections (guard.go).
 package access
 
 import (

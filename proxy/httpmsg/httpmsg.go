@@ -2,6 +2,8 @@
 // whether a request may be repeated, and whether a body may be buffered.
 //
 // It has no state, and knows no service or route. It expects names in the canonical spelling of net/http.
+//
+// It also reads affinity keys and raw URLs, and names the headers of directories and of the POP's own requests.
 package httpmsg
 
 import (

@@ -14,7 +14,7 @@ import (
 // past is the saved state of a site. Later versions read it, so fields keep their names and types.
 type past struct {
 	Paths    pathSet             // that were served
-	Places   map[Part]*partScore // the file .visits has this name
+	Places   map[Part]*partScore // gob stores this field's name in routing.db.visits
 	Accepted bool                // the pasts of other POPs no longer apply
 	Homes    map[string]Home     // by app; may be nil
 }

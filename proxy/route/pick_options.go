@@ -6,7 +6,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/route/regional"
 )
 
-// pickOptions are the input of a pick, which never changes them. A caller that finds no backend relaxes them, and picks again.
+// pickOptions are the input of a pick, which works on a copy. Between two picks the caller changes them: the choice of the
+// app and a failed reservation leave out more targets, and a pick that has found none leads to overlooking more.
 type pickOptions struct {
 	purpose   purpose
 	client    clientOptions
@@ -23,12 +24,11 @@ type pickOptions struct {
 	endsEarly bool    // some connections have ended early, which Router.EndsEarly records
 	hangsUp   bool    // some backend is known to hang up early
 
-	// Which targets are left out.
-	trustDownBefore int64  // those that were down before this time; the app's appBackends has it
-	avoidedPOP      string // those behind this POP, through which a connect has just failed
-	sparesHollow    bool   // one that closes on all clients, even as the last choice
-	checksCeilings  bool   // those at which this POP has used its share
-	asksPOPs        bool   // those whose POP does not count their connections
+	trustDownBefore int64  // skip the targets that were down before this time; a pick takes it from the app
+	avoidedPOP      string // skip the targets behind this POP, through which a connect has just failed
+	sparesHollow    bool   // skip a target that closes on all clients, even as the last choice
+	checksCeilings  bool   // skip the targets at which this POP has used its share
+	asksPOPs        bool   // skip the targets whose POP does not count their connections
 }
 
 // purpose says what the caller does with a pick. Only one for a connect is counted.
@@ -42,11 +42,11 @@ const (
 
 // clientOptions say how long a client can wait.
 type clientOptions struct {
-	waitsForRight bool  // Query.Waits
-	hasWaited     bool  // Query.HasWaited
-	cannotQueue   bool  // Query.IsTCP or NoQueue
+	waitsForRight bool  // it can wait for a right or a claim
+	hasWaited     bool  // it has waited, and so is no new demand
+	cannotQueue   bool  // it cannot wait in a queue for a slot
 	isLastTry     bool  // it is a connection that can wait no longer
-	fullSince     int64 // Query.FullSince
+	fullSince     int64 // the answers "full" of other POPs since this time apply to it
 }
 
 // overlooked are the reasons against a target that a pick ignores.
@@ -68,7 +68,7 @@ type pickResult struct {
 type findings struct {
 	obtainable, unobtainable missingRight // the best targets for which only a right or a claim is missing
 	claimsLast               bool         // unobtainable is claimed only if the client finds nothing else
-	awaitsClaim              bool         // for the field of Choice with this name
+	awaitsClaim              bool         // a claim can raise this POP's share of obtainable
 
 	uncounted  *Target      // the client counts as its demand only when it gets the slot
 	travel     travel       // whether waiting beats the trip to a farther region

@@ -56,13 +56,12 @@ type ServerConfig struct {
 // a token the server must listen on loopback only. It then checks the headers Host and Origin, so that a web page in a
 // browser on the same machine cannot use the API.
 type Server struct {
-	cfg   ServerConfig
-	pop   *Running
-	parts *Parts  // of pop
-	rows  api.POP // pop, except in tests
-	page  http.Handler
-	log   zerolog.Logger
-	http  *http.Server
+	cfg     ServerConfig
+	running *Running
+	pop     api.POP // the same as running, unless a test has replaced it
+	page    http.Handler
+	log     zerolog.Logger
+	http    *http.Server
 
 	warnPlaintextOnce sync.Once
 
@@ -73,7 +72,7 @@ type Server struct {
 
 // NewServer returns a server. It handles requests when Serve is called.
 func NewServer(cfg ServerConfig, pop *Running, logger zerolog.Logger) *Server {
-	s := &Server{cfg: cfg, pop: pop, parts: &pop.Parts, rows: pop, page: webPage(), log: logger, runningQueries: make(chan struct{}, maxQueries)}
+	s := &Server{cfg: cfg, running: pop, pop: pop, page: webPage(), log: logger, runningQueries: make(chan struct{}, maxQueries)}
 	s.stopping, s.stop = context.WithCancel(context.Background())
 	s.http = &http.Server{
 		Handler:           s.handler(),

@@ -84,13 +84,13 @@ func (s *Server) findToken(hash string) (api.Token, bool) {
 	if hash == hashToken("") {
 		return api.Token{}, false
 	}
-	return s.parts.Tokens.FindToken(hash)
+	return s.running.Parts.Tokens.FindToken(hash)
 }
 
 // invalidReason returns why a secret is not valid, or "" if nothing shows that it was a token of a mesh. Its
 // form counts too, because the mesh forgets a revoked token when its name is used again.
 func (s *Server) invalidReason(secret, hash string) string {
-	if reason := s.parts.Tokens.InvalidReason(hash); reason != "" {
+	if reason := s.running.Parts.Tokens.InvalidReason(hash); reason != "" {
 		return reason
 	}
 	if madeByMesh.MatchString(secret) {
@@ -151,7 +151,7 @@ func (s *Server) checkAgentApp(ctx context.Context, id string, app *string) erro
 	if app != nil && *app != own {
 		return forbiddenError(fmt.Sprintf("this token is for backends of the app %s, not of %q", own, *app))
 	}
-	b, err := s.rows.Backend(ctx, id)
+	b, err := s.pop.Backend(ctx, id)
 	if errors.Is(err, api.ErrNotFound) {
 		return nil
 	}
@@ -217,11 +217,11 @@ func (s *Server) addToken(w http.ResponseWriter, r *http.Request) {
 		t.Created, t.Revoked = time.Time{}, time.Time{} // cannot be set by a request
 		t.Role = cmp.Or(t.Role, api.RoleRead)
 		t.Secret = secretPrefix + strings.ToLower(rand.Text())
-		err = s.parts.Tokens.AddToken(r.Context(), t, hashToken(t.Secret))
+		err = s.running.Parts.Tokens.AddToken(r.Context(), t, hashToken(t.Secret))
 	}
 	if err == nil {
 		s.log.Info().Str("token", t.Name).Str("role", t.Role).Msg("token added through the admin API")
-		stored, _ := s.parts.Tokens.FindToken(hashToken(t.Secret))
+		stored, _ := s.running.Parts.Tokens.FindToken(hashToken(t.Secret))
 		t.Until, t.For, t.Force = stored.Until, 0, false
 	}
 	s.respond(w, http.StatusCreated, t, err)
@@ -229,7 +229,7 @@ func (s *Server) addToken(w http.ResponseWriter, r *http.Request) {
 
 func (s *Server) revokeToken(w http.ResponseWriter, r *http.Request) {
 	name := r.PathValue("name")
-	err := s.parts.Tokens.RevokeToken(r.Context(), name)
+	err := s.running.Parts.Tokens.RevokeToken(r.Context(), name)
 	if err == nil {
 		s.log.Info().Str("token", name).Msg("token revoked through the admin API")
 	}

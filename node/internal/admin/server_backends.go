@@ -25,7 +25,7 @@ func (s *Server) listBackends(w http.ResponseWriter, r *http.Request) {
 		s.respond(w, 0, nil, err)
 		return
 	}
-	l, err := s.rows.Backends(r.Context())
+	l, err := s.pop.Backends(r.Context())
 	if app, region := query.Get("app"), query.Get("region"); app != "" || region != "" {
 		l.Backends = slices.DeleteFunc(slices.Clone(l.Backends), func(b api.Backend) bool {
 			return app != "" && b.App != app || region != "" && !strings.EqualFold(b.Region, region)
@@ -39,13 +39,13 @@ func (s *Server) listBackends(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) getBackend(w http.ResponseWriter, r *http.Request) {
-	b, err := s.rows.Backend(r.Context(), r.PathValue("id"))
+	b, err := s.pop.Backend(r.Context(), r.PathValue("id"))
 	b.HealthCheck = visibleCheck(r, b.HealthCheck)
 	s.respond(w, http.StatusOK, b, err)
 }
 
 func (s *Server) createBackend(r *http.Request, set api.Patch) (api.Backend, error) {
-	b, err := s.rows.CreateBackend(r.Context(), set)
+	b, err := s.pop.CreateBackend(r.Context(), set)
 	if err == nil {
 		s.log.Info().Str("backend", b.ID).Msg("backend created through the admin API")
 	}
@@ -62,9 +62,9 @@ func (s *Server) updateBackend(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	start := time.Now()
-	b, err := s.rows.UpdateBackend(r.Context(), r.PathValue("id"), set)
+	b, err := s.pop.UpdateBackend(r.Context(), r.PathValue("id"), set)
 	if err == nil && canStopServing(set) {
-		b.Warnings = append(b.Warnings, s.parts.Losses.WarningsSince(r.Context(), start)...)
+		b.Warnings = append(b.Warnings, s.running.Parts.Losses.WarningsSince(r.Context(), start)...)
 	}
 	if err == nil {
 		s.log.Info().Str("backend", b.ID).Msg("backend changed through the admin API")
@@ -99,11 +99,11 @@ func (s *Server) deleteBackend(w http.ResponseWriter, r *http.Request) {
 // deleteOperatorsBackend deletes a backend on behalf of an operator, and sets the headers with the effects.
 func (s *Server) deleteOperatorsBackend(w http.ResponseWriter, r *http.Request, id string) error {
 	start, sendEffects := time.Now(), s.watchEffects(w, id)
-	if err := s.rows.DeleteBackend(r.Context(), id); err != nil {
+	if err := s.pop.DeleteBackend(r.Context(), id); err != nil {
 		return err
 	}
 	sendEffects()
-	for _, text := range s.parts.Losses.WarningsSince(r.Context(), start) {
+	for _, text := range s.running.Parts.Losses.WarningsSince(r.Context(), start) {
 		w.Header().Add(api.HeaderWarning, text)
 	}
 	return nil
@@ -127,9 +127,9 @@ func (s *Server) explain(w http.ResponseWriter, r *http.Request) {
 	}
 	var e route.Explanation
 	if query.Has("url") {
-		e, err = s.rows.ExplainURL(r.Context(), client, query.Get("url"), details)
+		e, err = s.pop.ExplainURL(r.Context(), client, query.Get("url"), details)
 	} else {
-		e, err = s.rows.ExplainRequest(r.Context(), client, query.Get("app"), details)
+		e, err = s.pop.ExplainRequest(r.Context(), client, query.Get("app"), details)
 	}
 	e.Text = e.Sentence()
 	s.respond(w, http.StatusOK, e, err)

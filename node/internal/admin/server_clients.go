@@ -28,7 +28,7 @@ func (s *Server) clients(w http.ResponseWriter, r *http.Request) {
 	}
 	var list api.Connections
 	if err == nil {
-		list, err = s.parts.Connections.List(r.Context(), q)
+		list, err = s.running.Parts.Connections.List(r.Context(), q)
 	}
 	s.respond(w, http.StatusOK, list, err)
 }
@@ -40,7 +40,7 @@ func (s *Server) endClients(w http.ResponseWriter, r *http.Request) {
 	}
 	var ended api.Ended
 	if err == nil {
-		ended, err = s.parts.Connections.End(r.Context(), q)
+		ended, err = s.running.Parts.Connections.End(r.Context(), q)
 	}
 	if err == nil {
 		s.log.Info().Str("client", q.Client).Str("app", q.App).Str("backend", q.Backend).Int("ended", ended.Ended).Msg("client connections closed through the admin API")
@@ -49,7 +49,7 @@ func (s *Server) endClients(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) setClientRule(r *http.Request, rule api.ClientRule) (api.ClientRule, error) {
-	rule, err := s.pop.SetClientRule(r.Context(), rule)
+	rule, err := s.running.SetClientRule(r.Context(), rule)
 	if err == nil {
 		s.log.Info().Str("rule", rule.ID).Str("action", rule.Action).Str("by", rule.By).Msg("client rule set through the admin API")
 	}
@@ -58,7 +58,7 @@ func (s *Server) setClientRule(r *http.Request, rule api.ClientRule) (api.Client
 
 func (s *Server) deleteClientRule(w http.ResponseWriter, r *http.Request) {
 	id, sendEffects := r.PathValue("id"), s.watchEffects(w)
-	err := s.parts.ClientRules.Delete(r.Context(), id)
+	err := s.running.Parts.ClientRules.Delete(r.Context(), id)
 	if err == nil {
 		sendEffects()
 		s.log.Info().Str("rule", id).Msg("client rule removed through the admin API")
@@ -74,13 +74,13 @@ func (s *Server) limitedClients(w http.ResponseWriter, r *http.Request) {
 	}
 	var list api.LimitedClients
 	if err == nil {
-		list, err = s.parts.RateLimits.Limited(q)
+		list, err = s.running.Parts.RateLimits.Limited(q)
 	}
 	s.respond(w, http.StatusOK, list, err)
 }
 
 func (s *Server) unbanClient(r *http.Request, q api.UnbanRequest) (api.Unbanned, error) {
-	result, err := s.parts.RateLimits.Unban(q.Client)
+	result, err := s.running.Parts.RateLimits.Unban(q.Client)
 	if err == nil {
 		s.log.Info().Str("client", q.Client).Int("bans", result.Bans).Msg("client unbanned through the admin API")
 	}
@@ -88,5 +88,5 @@ func (s *Server) unbanClient(r *http.Request, q api.UnbanRequest) (api.Unbanned,
 }
 
 func (s *Server) clientRules(w http.ResponseWriter, _ *http.Request) {
-	writeJSON(w, http.StatusOK, wire.OrEmpty(s.parts.ClientRules.List()))
+	writeJSON(w, http.StatusOK, wire.OrEmpty(s.running.Parts.ClientRules.List()))
 }

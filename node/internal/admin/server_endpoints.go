@@ -34,7 +34,7 @@ func (s *Server) endpoints() []endpoint {
 
 // endpointsWithoutDryRun returns the routes whose handlers do not know dry_run. A new route belongs here.
 func (s *Server) endpointsWithoutDryRun() []endpoint {
-	p := s.parts
+	p := &s.running.Parts
 	return []endpoint{
 		{"GET /metrics", api.RoleRead, s.cfg.Metrics.ServeHTTP},
 
@@ -59,7 +59,7 @@ func (s *Server) endpointsWithoutDryRun() []endpoint {
 		{"GET /api/v1/explain", api.RoleRead, s.explain},
 		{"GET /api/v1/status", api.RoleRead, s.status},
 		{"GET /api/v1/warnings", api.RoleRead, s.pastWarnings},
-		{"GET /api/v1/load", api.RoleRead, sendValue(s, s.pop.Load)},
+		{"GET /api/v1/load", api.RoleRead, sendValue(s, s.running.Load)},
 		{"GET /api/v1/hour", api.RoleRead, s.hour},
 		{"GET /api/v1/traffic", api.RoleRead, s.traffic},
 		{"GET /api/v1/watch", api.RoleRead, s.watch},
@@ -107,7 +107,7 @@ func (s *Server) endpointsWithoutDryRun() []endpoint {
 		{"POST /api/v1/expel", api.RoleAdmin, withBody(s, http.StatusOK, s.expel)},
 		{"POST /api/v1/pops/{node}/drain", api.RoleAdmin, s.drainPOP},
 		{"POST /api/v1/pops/{node}/enable", api.RoleAdmin, changeNamed(s, p.POPs.Enable, "node")},
-		{"GET /api/v1/zones", api.RoleAdmin, sendValue(s, s.pop.Zones)},
+		{"GET /api/v1/zones", api.RoleAdmin, sendValue(s, s.running.Zones)},
 		{"PUT /api/v1/zones/servers", api.RoleAdmin, s.setNameServers},
 		{"POST /api/v1/leave", api.RoleAdmin, s.leave},
 		{"POST /api/v1/upgrade", api.RoleAdmin, s.upgrade},
@@ -123,10 +123,10 @@ func (s *Server) endpointsWithoutDryRun() []endpoint {
 
 		{"GET /api/v1/wg", api.RoleAdmin, s.wgStatus},
 		{"GET /api/v1/wg/files/{name}", api.RoleAdmin, s.exportWG},
-		{"POST /api/v1/wg/rotate", api.RoleAdmin, sendValue(s, s.pop.RotateWG)},
+		{"POST /api/v1/wg/rotate", api.RoleAdmin, sendValue(s, s.running.RotateWG)},
 		{"GET /api/v1/wg/peers", api.RoleAdmin, s.wgPeers},
 		{"POST /api/v1/wg/peers", api.RoleAdmin, withBody(s, http.StatusCreated, s.addWGPeer)},
-		{"DELETE /api/v1/wg/peers/{name}", api.RoleAdmin, changeNamed(s, s.pop.RemoveWGPeer, "name")},
+		{"DELETE /api/v1/wg/peers/{name}", api.RoleAdmin, changeNamed(s, s.running.RemoveWGPeer, "name")},
 
 		{"GET /api/v1/backup", api.RoleAdmin, s.backup},
 		{"GET /debug/pprof/", api.RoleAdmin, pprof.Index},

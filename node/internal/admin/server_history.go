@@ -18,7 +18,7 @@ import (
 // watchEffects is called before a change whose response has no place for warnings. The function that it returns is
 // called after the change, and sets the headers.
 func (s *Server) watchEffects(w http.ResponseWriter, backends ...string) func() {
-	effects := s.pop.WatchEffects(backends...)
+	effects := s.running.WatchEffects(backends...)
 	return func() { w.Header()[api.HeaderWarning], w.Header()[api.HeaderNote] = effects() }
 }
 
@@ -48,7 +48,7 @@ func (s *Server) changes(w http.ResponseWriter, r *http.Request) {
 	}
 	var changes []api.Change
 	if err == nil {
-		changes, err = s.pop.Changes(r.Context(), q)
+		changes, err = s.running.Changes(r.Context(), q)
 	}
 	s.respond(w, http.StatusOK, wire.OrEmpty(changes), err)
 }
@@ -67,10 +67,10 @@ func (s *Server) undo(w http.ResponseWriter, r *http.Request) {
 	var undone api.Undone
 	start := time.Now()
 	if err == nil {
-		undone, err = s.pop.Undo(r.Context(), body)
+		undone, err = s.running.Undo(r.Context(), body)
 	}
 	if err == nil && undone.Change != "" {
-		undone.Warnings = append(undone.Warnings, s.parts.Losses.WarningsSince(r.Context(), start)...)
+		undone.Warnings = append(undone.Warnings, s.running.Parts.Losses.WarningsSince(r.Context(), start)...)
 		s.log.Info().Str("undone", strings.Join(body.Changes, " ")).Str("change", undone.Change).Int("rows", undone.Rows).Msg("an admin API request has undone earlier changes")
 	}
 	s.respond(w, http.StatusOK, undone, err)
@@ -80,13 +80,13 @@ func (s *Server) confirm(r *http.Request, c api.Confirm) (api.Confirmed, error) 
 	if most := api.MaxConfirmWait.Milliseconds(); c.Wait < 0 || c.Wait > most {
 		return api.Confirmed{}, &mesh.FieldError{Field: "wait_ms", Message: fmt.Sprintf("%d is not between 0 and %d", c.Wait, most)}
 	}
-	return s.parts.Confirmer.Confirm(r.Context(), c)
+	return s.running.Parts.Confirmer.Confirm(r.Context(), c)
 }
 
 // export returns a handler that sends the file that read returns.
 func (s *Server) export(read func(api.POP, context.Context) ([]byte, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		file, err := read(s.rows, r.Context())
+		file, err := read(s.pop, r.Context())
 		if err != nil {
 			s.respond(w, 0, nil, err)
 			return
@@ -105,14 +105,14 @@ func (s *Server) apply(w http.ResponseWriter, r *http.Request) {
 	var applied api.Applied
 	start := time.Now()
 	if err == nil {
-		applied, err = s.rows.Apply(r.Context(), file, opts)
+		applied, err = s.pop.Apply(r.Context(), file, opts)
 	}
 	if applied.Refused {
 		s.respond(w, http.StatusUnprocessableEntity, applied, err)
 		return
 	}
 	if err == nil && !opts.DryRun && len(applied.Differences) > 0 {
-		applied.Warnings = append(applied.Warnings, s.parts.Losses.WarningsSince(r.Context(), start)...)
+		applied.Warnings = append(applied.Warnings, s.running.Parts.Losses.WarningsSince(r.Context(), start)...)
 		s.log.Info().Str("change", applied.Change).Int("entries", len(applied.Differences)).Msg("rows of a YAML file applied through the admin API")
 	}
 	s.respond(w, http.StatusOK, applied, err)

@@ -10,30 +10,30 @@ import (
 )
 
 func (s *Server) leave(w http.ResponseWriter, r *http.Request) {
-	s.respondNoContent(w, s.parts.Process.Leave(r.Context()))
+	s.respondNoContent(w, s.running.Parts.Process.Leave(r.Context()))
 }
 
 func (s *Server) upgrade(w http.ResponseWriter, r *http.Request) {
-	up, err := s.parts.Process.Upgrade(r.Context())
+	up, err := s.running.Parts.Process.Upgrade(r.Context())
 	s.respond(w, http.StatusAccepted, up, err)
 }
 
 func (s *Server) addKey(r *http.Request, body api.AddKeyRequest) (api.ClusterKey, error) {
-	return s.parts.Mesh.AddKey(r.Context(), body.Key)
+	return s.running.Parts.Mesh.AddKey(r.Context(), body.Key)
 }
 
 func (s *Server) useKey(w http.ResponseWriter, r *http.Request) {
-	s.respondNoContent(w, s.parts.Mesh.UseKey(r.Context(), r.PathValue("id"), r.FormValue("force") == "true"))
+	s.respondNoContent(w, s.running.Parts.Mesh.UseKey(r.Context(), r.PathValue("id"), r.FormValue("force") == "true"))
 }
 
 func (s *Server) removeKey(w http.ResponseWriter, r *http.Request) {
-	s.respondNoContent(w, s.parts.Mesh.RemoveKey(r.Context(), r.PathValue("id"), r.FormValue("force") == "true"))
+	s.respondNoContent(w, s.running.Parts.Mesh.RemoveKey(r.Context(), r.PathValue("id"), r.FormValue("force") == "true"))
 }
 
 func (s *Server) release(w http.ResponseWriter, r *http.Request) {
 	body, err := decode[api.RowRequest](http.MaxBytesReader(w, r.Body, maxBody))
 	if err == nil {
-		err = s.parts.Mesh.Release(r.Context(), body.Row)
+		err = s.running.Parts.Mesh.Release(r.Context(), body.Row)
 	}
 	s.respondNoContent(w, err)
 }
@@ -41,7 +41,7 @@ func (s *Server) release(w http.ResponseWriter, r *http.Request) {
 func (s *Server) drop(w http.ResponseWriter, r *http.Request) {
 	body, err := decode[api.RowRequest](http.MaxBytesReader(w, r.Body, maxBody))
 	if err == nil {
-		err = s.parts.Mesh.Drop(r.Context(), body.Row)
+		err = s.running.Parts.Mesh.Drop(r.Context(), body.Row)
 	}
 	s.respondNoContent(w, err)
 }
@@ -50,7 +50,7 @@ func (s *Server) drop(w http.ResponseWriter, r *http.Request) {
 // connection, so that the client does not take a part for the whole copy.
 func (s *Server) backup(w http.ResponseWriter, r *http.Request) {
 	out := &backupWriter{ResponseWriter: w}
-	err := WriteStoreBackup(r.Context(), s.parts.DB.Store(), out)
+	err := WriteStoreBackup(r.Context(), s.running.Parts.DB.Store(), out)
 	if err != nil && !out.written {
 		s.respond(w, 0, nil, err)
 	} else if err != nil {
@@ -104,7 +104,7 @@ func checkNodes(nodes []string) error {
 func (s *Server) forgetAll(w http.ResponseWriter, r *http.Request) {
 	nodes, err := decodeNodes(w, r)
 	if err == nil {
-		err = s.parts.Mesh.ForgetAll(r.Context(), nodes)
+		err = s.running.Parts.Mesh.ForgetAll(r.Context(), nodes)
 	}
 	s.respondNoContent(w, err)
 }
@@ -113,7 +113,7 @@ func (s *Server) cutOff(w http.ResponseWriter, r *http.Request) {
 	var plan api.Expulsion
 	nodes, err := decodeNodes(w, r)
 	if err == nil {
-		plan, err = s.parts.Mesh.CutOff(r.Context(), nodes)
+		plan, err = s.running.Parts.Mesh.CutOff(r.Context(), nodes)
 	}
 	s.respond(w, http.StatusOK, plan, err)
 }
@@ -121,7 +121,7 @@ func (s *Server) cutOff(w http.ResponseWriter, r *http.Request) {
 func (s *Server) cancelCutOff(w http.ResponseWriter, r *http.Request) {
 	nodes, err := decodeNodes(w, r)
 	if err == nil {
-		err = s.parts.Mesh.CancelCutOff(r.Context(), nodes)
+		err = s.running.Parts.Mesh.CancelCutOff(r.Context(), nodes)
 	}
 	s.respondNoContent(w, err)
 }
@@ -130,7 +130,7 @@ func (s *Server) expel(r *http.Request, plan api.Expulsion) (api.Expulsion, erro
 	if err := checkNodes(plan.Nodes); err != nil {
 		return plan, err
 	}
-	return s.parts.Mesh.Expel(r.Context(), plan)
+	return s.running.Parts.Mesh.Expel(r.Context(), plan)
 }
 
 func (s *Server) drainPOP(w http.ResponseWriter, r *http.Request) {
@@ -140,29 +140,29 @@ func (s *Server) drainPOP(w http.ResponseWriter, r *http.Request) {
 		d, err = decode[api.Drain](http.MaxBytesReader(w, r.Body, maxBody))
 	}
 	if err == nil {
-		err = s.parts.POPs.Drain(r.Context(), r.PathValue("node"), d)
+		err = s.running.Parts.POPs.Drain(r.Context(), r.PathValue("node"), d)
 	}
 	s.respondNoContent(w, err)
 }
 
 func (s *Server) exportWG(w http.ResponseWriter, r *http.Request) {
-	v, err := s.parts.Overlay.Export(r.PathValue("name"))
+	v, err := s.running.Parts.Overlay.Export(r.PathValue("name"))
 	s.respond(w, http.StatusOK, v, err)
 }
 
 func (s *Server) addWGPeer(r *http.Request, p api.WGPeer) (api.WGPeer, error) {
-	return s.pop.AddWGPeer(r.Context(), p)
+	return s.running.AddWGPeer(r.Context(), p)
 }
 
 func (s *Server) wgStatus(w http.ResponseWriter, _ *http.Request) {
-	status, err := s.parts.Overlay.Status()
+	status, err := s.running.Parts.Overlay.Status()
 	s.respond(w, http.StatusOK, status, err)
 }
 
 func (s *Server) wgPeers(w http.ResponseWriter, _ *http.Request) {
-	writeJSON(w, http.StatusOK, wire.OrEmpty(s.parts.Overlay.Peers()))
+	writeJSON(w, http.StatusOK, wire.OrEmpty(s.running.Parts.Overlay.Peers()))
 }
 
 func (s *Server) listPOPs(w http.ResponseWriter, _ *http.Request) {
-	writeJSON(w, http.StatusOK, wire.OrEmpty(s.parts.POPs.List()))
+	writeJSON(w, http.StatusOK, wire.OrEmpty(s.running.Parts.POPs.List()))
 }

@@ -9,14 +9,14 @@ import (
 )
 
 func (s *Server) renewCertificates(r *http.Request, renewal api.Renewal) ([]api.CertificateState, error) {
-	all, err := s.parts.Certificates.RenewCertificates(r.Context(), renewal)
+	all, err := s.running.Parts.Certificates.RenewCertificates(r.Context(), renewal)
 	return wire.OrEmpty(all), err
 }
 
 func (s *Server) revokeCertificates(r *http.Request, revocation api.Revocation) ([]api.CertificateState, error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), api.RevokeTimeout) // what is revoked must be replaced
 	defer cancel()
-	all, err := s.parts.Certificates.RevokeCertificates(ctx, revocation)
+	all, err := s.running.Parts.Certificates.RevokeCertificates(ctx, revocation)
 	return wire.OrEmpty(all), err
 }
 
@@ -39,7 +39,7 @@ func changeDNSRecords[T any](s *Server, change func(context.Context, api.DNSReco
 func (s *Server) setNameServers(w http.ResponseWriter, r *http.Request) {
 	body, err := decode[api.NameServers](http.MaxBytesReader(w, r.Body, maxBody))
 	if err == nil {
-		err = s.pop.SetNameServers(r.Context(), body.POPs)
+		err = s.running.SetNameServers(r.Context(), body.POPs)
 	}
 	s.respondNoContent(w, err)
 }

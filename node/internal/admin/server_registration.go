@@ -30,7 +30,7 @@ func (s *Server) register(w http.ResponseWriter, r *http.Request) {
 	}
 	set.Failing, set.OwnAppOnly = api.PlainReason(set.Failing), agentApp(r.Context()) != ""
 	set.From = r.RemoteAddr
-	b, err := s.pop.Register(r.Context(), set)
+	b, err := s.running.Register(r.Context(), set)
 	if err == nil {
 		s.log.Info().Str("backend", b.ID).Str("addr", b.Addr).Str("app", b.App).Msg("backend registered itself")
 	}
@@ -53,7 +53,7 @@ func (s *Server) heartbeat(w http.ResponseWriter, r *http.Request) {
 		heartbeat.Addr = at.String()
 	}
 	if err == nil {
-		heartbeat, err = s.pop.Heartbeat(r.Context(), r.PathValue("id"), heartbeat)
+		heartbeat, err = s.running.Heartbeat(r.Context(), r.PathValue("id"), heartbeat)
 	}
 	s.respond(w, http.StatusOK, heartbeat, err)
 }
@@ -67,7 +67,7 @@ func (s *Server) unregister(ctx context.Context, id string, query url.Values) er
 	if err != nil {
 		return err
 	}
-	return s.pop.Unregister(ctx, id, at)
+	return s.running.Unregister(ctx, id, at)
 }
 
 // queryAddr returns the parameter addr, or the zero value if there is none.
@@ -92,7 +92,7 @@ func (s *Server) reportAgent(w http.ResponseWriter, r *http.Request) {
 	report, err := decode[api.AgentReport](http.MaxBytesReader(w, r.Body, maxHeartbeatBytes))
 	if err == nil {
 		report.Problem, report.From = api.PlainText(report.Problem, api.MaxProblemBytes), r.RemoteAddr
-		found, err = s.pop.ReportAgent(r.Context(), api.PlainText(r.PathValue("name"), mesh.MaxName), report)
+		found, err = s.running.ReportAgent(r.Context(), api.PlainText(r.PathValue("name"), mesh.MaxName), report)
 	}
 	app := agentApp(r.Context())
 	found.Backends = wire.OrEmpty(slices.DeleteFunc(found.Backends, func(b api.AgentBackend) bool { return app != "" && b.App != app }))
@@ -107,7 +107,7 @@ func (s *Server) checkSettings(w http.ResponseWriter, r *http.Request) {
 		err = s.checkAgentApp(r.Context(), id, &app)
 	}
 	if err == nil {
-		settings, err = s.pop.CheckSettings(r.Context(), id, app, mesh.CheckKind(query.Get("type")))
+		settings, err = s.running.CheckSettings(r.Context(), id, app, mesh.CheckKind(query.Get("type")))
 	}
 	s.respond(w, http.StatusOK, settings, err)
 }

@@ -10,14 +10,14 @@ import (
 )
 
 func (s *Server) services(w http.ResponseWriter, r *http.Request) {
-	services, err := s.rows.Services(r.Context())
+	services, err := s.pop.Services(r.Context())
 	hideSecrets(r, services)
 	s.respond(w, http.StatusOK, api.ServiceList{wire.OrEmpty(services)}, err)
 }
 
 func (s *Server) service(w http.ResponseWriter, r *http.Request) {
 	app := r.PathValue("app")
-	services, err := s.rows.Services(r.Context())
+	services, err := s.pop.Services(r.Context())
 	hideSecrets(r, services)
 	i := slices.IndexFunc(services, func(v api.Service) bool { return v.App == app })
 	switch {
@@ -36,7 +36,7 @@ func (s *Server) setService(w http.ResponseWriter, r *http.Request) {
 		s.respond(w, 0, nil, err)
 		return
 	}
-	v, err := s.rows.SetService(r.Context(), r.PathValue("app"), set)
+	v, err := s.pop.SetService(r.Context(), r.PathValue("app"), set)
 	if err == nil {
 		s.log.Info().Str("app", v.App).Msg("service changed through the admin API")
 	}
@@ -45,7 +45,7 @@ func (s *Server) setService(w http.ResponseWriter, r *http.Request) {
 
 func (s *Server) deleteService(w http.ResponseWriter, r *http.Request) {
 	app, sendEffects := r.PathValue("app"), s.watchEffects(w)
-	if err := s.rows.DeleteService(r.Context(), app); err != nil {
+	if err := s.pop.DeleteService(r.Context(), app); err != nil {
 		s.respond(w, 0, nil, err)
 		return
 	}
@@ -55,13 +55,13 @@ func (s *Server) deleteService(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) accept(w http.ResponseWriter, r *http.Request) {
-	accepted, err := s.parts.Keeper.Accept(r.Context(), r.PathValue("app"))
+	accepted, err := s.running.Parts.Keeper.Accept(r.Context(), r.PathValue("app"))
 	s.respond(w, http.StatusOK, accepted, err)
 }
 
 func (s *Server) deleteApp(w http.ResponseWriter, r *http.Request) {
 	app, sendEffects := r.PathValue("app"), s.watchEffects(w)
-	deleted, err := s.rows.DeleteApp(r.Context(), app)
+	deleted, err := s.pop.DeleteApp(r.Context(), app)
 	if err == nil {
 		s.log.Info().Str("app", app).Int("backends", len(deleted.Backends)).Msg("app removed through the admin API")
 		sendEffects()
@@ -77,7 +77,7 @@ func (s *Server) purge(w http.ResponseWriter, r *http.Request) {
 	}
 	var result api.Purged
 	if err == nil {
-		result, err = s.parts.Purges.Purge(r.Context(), p)
+		result, err = s.running.Parts.Purges.Purge(r.Context(), p)
 	}
 	if err == nil {
 		s.log.Info().Str("app", p.App).Strs("prefixes", p.Prefixes).Strs("tags", p.Tags).Str("token", t.Name).Msg("cache purged through the admin API")

@@ -26,18 +26,18 @@ func (s *Server) ready(w http.ResponseWriter, _ *http.Request) {
 }
 
 func (s *Server) addAlert(r *http.Request, a api.Alert) (api.Alert, error) {
-	return s.parts.Alerts.AddAlert(r.Context(), a)
+	return s.running.Parts.Alerts.AddAlert(r.Context(), a)
 }
 
 func (s *Server) hour(w http.ResponseWriter, _ *http.Request) {
-	writeJSON(w, http.StatusOK, s.parts.Connections.LastHour())
+	writeJSON(w, http.StatusOK, s.running.Parts.Connections.LastHour())
 }
 
 func (s *Server) pastWarnings(w http.ResponseWriter, r *http.Request) {
 	var found api.PastWarnings
 	since, err := parseWarningsSince(r)
 	if err == nil {
-		found, err = s.parts.PastWarnings.PastWarnings(r.Context(), since)
+		found, err = s.running.Parts.PastWarnings.PastWarnings(r.Context(), since)
 	}
 	s.respond(w, http.StatusOK, found, err)
 }
@@ -64,7 +64,7 @@ func (s *Server) requests(w http.ResponseWriter, r *http.Request) {
 	}
 	var found api.Requests
 	if err == nil {
-		found, err = s.parts.Connections.Requests(r.Context(), q)
+		found, err = s.running.Parts.Connections.Requests(r.Context(), q)
 	}
 	s.respond(w, http.StatusOK, found, err)
 }
@@ -87,7 +87,7 @@ func parseRequestQuery(r *http.Request) (*requestlog.Query, error) {
 }
 
 func (s *Server) traffic(w http.ResponseWriter, r *http.Request) {
-	writeJSON(w, http.StatusOK, s.parts.Connections.Traffic(r.Context()))
+	writeJSON(w, http.StatusOK, s.running.Parts.Connections.Traffic(r.Context()))
 }
 
 // seesPaths reports whether the token of a request may see the paths of visitors.
@@ -117,7 +117,7 @@ func (s *Server) status(w http.ResponseWriter, r *http.Request) {
 		writeJSON(w, http.StatusOK, map[string]string{"node": s.cfg.Node})
 		return
 	}
-	st, err := s.rows.Status(r.Context())
+	st, err := s.pop.Status(r.Context())
 	for _, list := range [][]api.Warning{st.Warnings, st.Advice} {
 		for i := range list {
 			hidePaths(r.Context(), &list[i])
@@ -127,5 +127,5 @@ func (s *Server) status(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) settings(w http.ResponseWriter, _ *http.Request) {
-	writeJSON(w, http.StatusOK, s.parts.Process.Settings())
+	writeJSON(w, http.StatusOK, s.running.Parts.Process.Settings())
 }

@@ -25,7 +25,7 @@ func TestRoleReadSeesNoPathInWarnings(t *testing.T) {
 	for _, path := range []string{"/api/v1/status", "/api/v1/watch"} {
 		for _, token := range []string{api.RoleRead, api.RoleAdmin, "settings"} {
 			s := newTestServer(ServerConfig{Token: "settings"}, warnedPOP{})
-			s.parts.Feed.SetWarnings([]api.AppWarning{{Warning: st.Warnings[0]}}, time.Now())
+			s.running.Parts.Feed.SetWarnings([]api.AppWarning{{Warning: st.Warnings[0]}}, time.Now())
 			s.stop() // a stream ends after the events that it has
 			w, r := &deadlineRecorder{ResponseRecorder: httptest.NewRecorder()}, httptest.NewRequest(http.MethodGet, path, nil)
 			r.Header.Set("Authorization", "Bearer "+token)

@@ -17,6 +17,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/datalayer"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/events"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/losses"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -317,7 +318,7 @@ func dialServer(t *testing.T, addr, token string) *api.Client {
 }
 
 // newTestServer returns a server for the rows of a fake POP. It has a valid token for each role, whose secret is the
-// name of the role. Of the other parts it has only an empty feed, and what a change of rows asks for warnings.
+// name of the role. Of the other parts it has an empty feed, no registry, and what a change of rows asks for warnings.
 func newTestServer(cfg ServerConfig, rows api.POP) *Server {
 	snap := mesh.NewSnapshot(mesh.POP{}, mesh.Rows{}, nil)
 	for role, app := range map[string]string{api.RoleRead: "", api.RoleAgent: "web", api.RolePurge: "", api.RoleAdmin: ""} {
@@ -326,8 +327,10 @@ func newTestServer(cfg ServerConfig, rows api.POP) *Server {
 	router := route.NewRouter(route.NewAffinity(0, 0))
 	router.Update(snap, time.Now())
 	parts := Parts{Tokens: new(NewTokens(router, nil, time.Now)), Feed: events.New("sa", 1, nil), Losses: losses.New(router, nil, nil)}
+	parts.DB = new(datalayer.Database)
+	parts.DB.Replace(&datalayer.Layer{})
 	cfg.Metrics = http.NotFoundHandler()
 	s := NewServer(cfg, NewRunning(Config{Now: time.Now}, router, parts), zerolog.Nop())
-	s.rows = rows
+	s.pop = rows
 	return s
 }

@@ -33,7 +33,7 @@ func (s *Server) watch(w http.ResponseWriter, r *http.Request) {
 		s.respond(w, 0, nil, err)
 		return
 	}
-	stream, err := s.parts.Feed.Watch(from, filter)
+	stream, err := s.running.Parts.Feed.Watch(from, filter)
 	if err != nil {
 		s.respond(w, 0, nil, err)
 		return

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"net/http"
 	"net/http/httptest"
 	"slices"
 	"strings"
@@ -55,7 +56,7 @@ func TestWatchHeartbeat(t *testing.T) {
 		synctest.Wait()
 		w.Body.Reset()
 		w.writeTimeouts = nil
-		warn(s.parts.Feed, "shop", "other")
+		warn(s.running.Parts.Feed, "shop", "other")
 		time.Sleep(2*api.WatchHeartbeatInterval + time.Second)
 		s.stop()
 		<-done
@@ -73,12 +74,22 @@ func TestWatchHeartbeat(t *testing.T) {
 		if want := []time.Duration{watchWriteTimeout, watchWriteTimeout, watchWriteTimeout, endWriteTimeout}; !slices.Equal(w.writeTimeouts, want) || !w.noReadDeadline {
 			t.Errorf("write deadlines %v, want %v; no read deadline: %v, want true", w.writeTimeouts, want, w.noReadDeadline)
 		}
+		for range 100 { // the limit, so the stream above must be closed
+			if _, err := s.running.Parts.Feed.Watch("now", api.WatchFilter{}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		refused := httptest.NewRecorder()
+		s.watch(refused, r)
+		if refused.Code != http.StatusServiceUnavailable || !strings.Contains(refused.Body.String(), "limit of 100 watchers") {
+			t.Errorf("too many watchers: %d %s", refused.Code, refused.Body)
+		}
 	})
 }
 
 func TestClientWatch(t *testing.T) {
 	s := newTestServer(ServerConfig{}, nil)
-	warn(s.parts.Feed, "x y", "other")
+	warn(s.running.Parts.Feed, "x y", "other")
 	c := dialServer(t, serve(t, s), "")
 	ignore := func(api.Event) error { return nil }
 	if err := c.Watch(t.Context(), "bad", api.WatchFilter{}, ignore); !errors.As(err, new(*mesh.FieldError)) {
@@ -96,7 +107,7 @@ func TestClientWatch(t *testing.T) {
 	var got []string
 	err := c.Watch(t.Context(), "sa/0/1", api.WatchFilter{Kinds: []string{"warning", "member"}, App: "x y"}, func(e api.Event) error {
 		got = append(got, e.Type+e.Key)
-		s.parts.Feed.End("drains")
+		s.running.Parts.Feed.End("drains")
 		return nil
 	})
 	if want := []string{"reset", "change//x y", "ready", "end"}; err != nil || !slices.Equal(got, want) {

@@ -8,4 +8,6 @@
 // interface edgeproxy0 with a lifetime of a few seconds, and a BGP speaker on this machine (BIRD, FRR)
 // announces the addresses that it finds there. If the process dies, the kernel removes the address, and
 // the route stays.
+//
+// An Announcer calls Announce while package steering says that clients should come (announcer.go).
 package anycast

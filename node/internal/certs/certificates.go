@@ -7,6 +7,8 @@
 //	cert, err := c.ForAPI(hello)
 //
 // Package node/internal/certs/certstore reads the files, and package acme places the orders.
+//
+// An HTTPServer answers authorities at port 80, and redirects clients to HTTPS (http.go).
 package certs
 
 import (

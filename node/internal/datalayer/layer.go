@@ -6,6 +6,8 @@
 //	db.Replace(layer) // from now on db.Write and the other methods use it
 //
 // The proxy, the router with its last snapshot, the health checks and the membership keep running.
+//
+// A Confirmer finds the POPs at which a change does not hold yet (confirm.go).
 package datalayer
 
 import (

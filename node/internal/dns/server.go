@@ -8,6 +8,8 @@
 //	err = s.Serve(ctx, sockets)
 //
 // Package nameserver answers the queries. Package steering chooses the POPs for a client.
+//
+// Records changes the records of the public zones, also on a POP without a DNS server (records.go).
 package dns
 
 import (

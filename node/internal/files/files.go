@@ -280,7 +280,12 @@ func (s *Servers) Freeze() (map[string]*os.File, error) {
 }
 
 // Unfreeze makes the ports follow the rows again.
-func (s *Servers) Unfreeze() { s.Start(nil, s.checkDescriptors) }
+func (s *Servers) Unfreeze() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.running = true
+	s.reconcileLocked(nil)
+}
 
 // Close closes the ports. The answers that have begun go on. It is safe to call twice.
 func (s *Servers) Close() {

@@ -4,6 +4,9 @@
 //	i, err := installation.Open(cfg, now)
 //	store, repaired, err := i.OpenDatabase(ctx, cfg, now, log)
 //	err = i.Save(life) // before the database gets that identity
+//
+// It also locks the database (lock.go), checks its mount (mount.go), protects files with secrets (secrets.go), records that the
+// POP has left (left.go), and finds out whether a container ends with this process (container.go).
 package installation
 
 import (

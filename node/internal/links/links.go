@@ -9,6 +9,9 @@
 // knows only the region, so a change of the carrier moves or ejects no backend.
 //
 // Package mux makes the connections.
+//
+// This package also keeps a backend's hard limit for the TCP clients of other POPs (limits.go), and carries health checks
+// (checks.go).
 package links
 
 import (

@@ -2,7 +2,7 @@
 // the rows of the services.
 //
 //	l := listeners.New(cfg, server, router, affinity, log)
-//	l.Start(serveCtx, reserved) // returns when the addresses are open
+//	l.Start(serveCtx, reserved, inherited) // returns when the addresses are open
 //	go l.Run(ctx)               // follows the rows after each Signal
 //	l.CatchUp(ctx)              // after a write: returns when the addresses follow it
 //	l.Wait()                    // after serveCtx has ended: until the last connection has
@@ -50,10 +50,6 @@ const AllApps = dispatch.AllApps
 type Config struct {
 	Node string // name of this POP, for its faults
 	App  string // served by the default listener; "": all apps that have no listener
-
-	// Inherited are sockets of the process before this one, by address. Start removes those that
-	// it serves from the map, and closes the others.
-	Inherited map[string][]*net.TCPListener
 
 	Certificates Certificates
 	CertDir      string // setting cert_dir, for messages
@@ -111,7 +107,7 @@ type listener struct {
 // New returns the listeners of a POP, which Start opens.
 func New(cfg Config, server *proxy.Server, router mesh.SnapshotSource, affinity *route.Affinity, log zerolog.Logger) *Listeners {
 	return &Listeners{
-		cfg: cfg, server: server, router: router, affinity: affinity, defaultPort: defaultPort(cfg.App), inherited: cfg.Inherited,
+		cfg: cfg, server: server, router: router, affinity: affinity, defaultPort: defaultPort(cfg.App),
 		log:    log.With().Str("component", "services").Logger(),
 		wakeup: make(chan struct{}, 1), open: map[string]*listener{}, closing: map[*listener]string{}, broken: map[string]error{},
 	}
@@ -119,9 +115,12 @@ func New(cfg Config, server *proxy.Server, router mesh.SnapshotSource, affinity 
 
 // Start opens the listeners for the first time. reserved are the POP's other listen addresses, with
 // their purpose. Connections are accepted until serveCtx ends, and then drain.
-func (l *Listeners) Start(serveCtx context.Context, reserved map[string]string) {
+//
+// inherited are sockets of the process before this one, by address. Start removes those that it serves from the map,
+// and closes the others.
+func (l *Listeners) Start(serveCtx context.Context, reserved map[string]string, inherited map[string][]*net.TCPListener) {
 	l.mu.Lock()
-	l.serveCtx, l.reserved = serveCtx, reserved
+	l.serveCtx, l.reserved, l.inherited = serveCtx, reserved, inherited
 	l.mu.Unlock()
 	l.reconcile()
 }

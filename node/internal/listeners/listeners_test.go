@@ -29,7 +29,7 @@ func TestFrozenListenersFollowOnlyUnchangedServices(t *testing.T) {
 	defer drain()
 	services := []mesh.Service{{App: "db", Mode: mesh.TCP}}
 	publish(services)
-	l.Start(serveCtx, nil)
+	l.Start(serveCtx, nil, nil)
 	for _, step := range []struct {
 		name    string
 		do      func()

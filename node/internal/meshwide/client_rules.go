@@ -61,7 +61,7 @@ type ClientRules struct {
 	countriesInDoubt bool
 }
 
-// NewClientRules returns the ClientRules of the router's snapshot, and passes them to the server.
+// NewClientRules returns rules that the server follows. Tighten gives them those of each later snapshot.
 func NewClientRules(cfg ClientRulesConfig, router mesh.SnapshotSource, server *proxy.Server) *ClientRules {
 	r := &ClientRules{cfg: cfg, router: router, server: server, known: router.Snapshot().ClientRules}
 	r.apply()

@@ -5,6 +5,8 @@
 //	r.Watch("us-1", p, w, router, alerts, sessions)
 //	go r.Announce(ctx)
 //	r.SetReady()
+//
+// A Watchdog notifies systemd while the POP's loops make progress, and tells a disk that hangs from a deadlock (watchdog.go).
 package readiness
 
 import (

@@ -10,6 +10,8 @@
 //
 // Package crdt/sqlite merges records, and package gossip sends them to the other POPs. Package clusterkeys keeps
 // the cluster keys, and expels POPs.
+//
+// It also exchanges the leases of hard limits (leases.go), and forgets lost and ephemeral POPs.
 package replication
 
 import (

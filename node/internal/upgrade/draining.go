@@ -23,7 +23,7 @@ import (
 //	upgrade.ReportDraining(conn, connections)           // from then on, until it has no connections
 //
 //	var p upgrade.DrainingProcesses // in every newer process
-//	err := p.Start(sockets, &router.Slots)
+//	err := p.Start(sockets, &router.Slots, bindings)
 //	n := p.Active()
 //	sockets, err = p.Sockets() // for the next process
 //	p.StopReading()            // before that one starts to read
@@ -42,7 +42,7 @@ const (
 // DrainingProcesses are the older processes that still drain. The zero value has none and is ready for
 // Start. It is safe for concurrent use.
 type DrainingProcesses struct {
-	Bindings DrainingBindings // gets the messages of SendClients and SendKeys; set it before Start
+	bindings DrainingBindings // gets the messages of SendClients and SendKeys
 
 	mu      sync.Mutex
 	slots   *route.Slots // set by Start
@@ -61,10 +61,10 @@ type process struct {
 
 // Start reads the reports from these sockets until Close, and adds the connections to slots. It
 // closes the files.
-func (p *DrainingProcesses) Start(sockets []*os.File, slots *route.Slots) error {
+func (p *DrainingProcesses) Start(sockets []*os.File, slots *route.Slots, bindings DrainingBindings) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.slots, p.conns = slots, map[net.Conn]*process{}
+	p.slots, p.bindings, p.conns = slots, bindings, map[net.Conn]*process{}
 	for _, f := range sockets {
 		conn, err := net.FileConn(f)
 		f.Close()
@@ -94,7 +94,7 @@ func (p *DrainingProcesses) read(conn net.Conn, older *process) {
 			p.answer(conn, m)
 			p.renew(m.Clients, lastReport)
 			if m.Keys != nil {
-				p.Bindings.AdoptKeys(m.Keys, lastReport)
+				p.bindings.AdoptKeys(m.Keys, lastReport)
 			}
 		case err == nil:
 			continue // not a report

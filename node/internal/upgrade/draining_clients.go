@@ -45,6 +45,6 @@ func SendClients(conn net.Conn, clients []DrainingClient) {
 
 func (p *DrainingProcesses) renew(clients []DrainingClient, now time.Time) {
 	for _, c := range clients {
-		p.Bindings.Renew(c, now)
+		p.bindings.Renew(c, now)
 	}
 }

@@ -50,7 +50,7 @@ func TestCounts(t *testing.T) {
 	}
 	var first, second DrainingProcesses
 	var firstSlots, secondSlots route.Slots
-	if err := first.Start([]*os.File{reader}, &firstSlots); err != nil {
+	if err := first.Start([]*os.File{reader}, &firstSlots, nil); err != nil {
 		t.Fatal(err)
 	}
 	sendCounts(old, list(3*countsPerMessage/2, 2), message{})
@@ -77,7 +77,7 @@ func TestCounts(t *testing.T) {
 		t.Fatal(err)
 	}
 	sendCounts(old, list(20, 1), message{})
-	if err := second.Start(files, &secondSlots); err != nil {
+	if err := second.Start(files, &secondSlots, nil); err != nil {
 		t.Fatal(err)
 	}
 	expect(&second, &secondSlots, 20)

@@ -10,7 +10,7 @@ import (
 )
 
 // CheckPredecessor returns an error if the old process is too old and has peers. They work with that process, so they may
-// be as old, and this one would cut the POP off from them. It changes no file. Call it before files are taken from the set.
+// be as old, and this one would cut the POP off from them. It changes no file. Call it before files are taken from inherited.
 func CheckPredecessor(inherited *handover.Inherited, state State, db string) error {
 	if !isTooOld(inherited, state) {
 		return nil

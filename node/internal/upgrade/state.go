@@ -70,7 +70,7 @@ func (s State) Addr(setting, configured string) string {
 	return configured
 }
 
-// ServiceListeners removes the listeners of the services from the set and returns them by address.
+// ServiceListeners removes the listeners of the services from inherited and returns them by address.
 // The caller closes them, also if there is an error.
 func (s State) ServiceListeners(inherited *handover.Inherited) (map[string][]*net.TCPListener, error) {
 	services := map[string][]*net.TCPListener{}

@@ -28,6 +28,8 @@
 //
 // Only one process at a time has the database, the membership and the API. The old process accepts
 // clients with its last routing snapshot until the successor accepts them from the same sockets.
+//
+// The new process counts the connections of those that still drain (draining.go).
 package upgrade
 
 import (

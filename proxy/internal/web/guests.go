@@ -182,7 +182,8 @@ func (countedAtHome) Answered(bool)      {}
 type viaHome struct{}
 
 func (viaHome) send(x *outbound, out *http.Request) (*http.Response, error) {
-	attempt := upstream.Attempt{Owner: x, Watch: x.silence().ofHome(x.mayLeaveSilent(out)), Request: out, Backend: x.choice.Backend, KeepsSlot: true, IsJob: x.site.isJob(out)}
+	watch := x.silence().watchHome(x.mayLeaveSilent(out))
+	attempt := upstream.Attempt{Owner: x, Watch: watch, Request: out, Backend: x.choice.Backend, KeepsSlot: true, IsJob: x.site.isJob(out)}
 	res, err := x.site.kept.Receive(x.ctx, &attempt, x.homeConn)
 	if err == nil && upstream.IsGuestSilence(res) && x.mayLeaveSilent(out) {
 		upstream.Reset(x.homeConn) // so that the home keeps the slot, because the backend may only pause

@@ -170,7 +170,7 @@ func (v *hosted) dial(ctx context.Context) (_ net.Conn, err error) {
 func (v *hosted) relay(client context.Context, message []byte, stream dialer.GuestStream, backend net.Conn) error {
 	v.counters.hosted.Add(1)
 	slot, app, hasResponded := v.choice.Slot, v.choice.Backend.App, false
-	err := upstream.RelayGuest(client, &v.request, message, stream, backend, v.silence().ofBackend(v.request.MayRepeat), func(res *http.Response) {
+	err := upstream.RelayGuest(client, &v.request, message, stream, backend, v.silence().watchBackend(v.request.MayRepeat), func(res *http.Response) {
 		hasResponded = true
 		slot.Served()
 		v.turn.Responded()

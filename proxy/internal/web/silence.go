@@ -5,10 +5,8 @@ import (
 	"net"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/proxy/backlog"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/overdue"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/upstream"
-	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/edgeproxy/edgeproxy/proxy/route/silence"
 )
 
@@ -17,15 +15,6 @@ import (
 // no read itself: the guest's POP knows whether that has been repeated already, and has other regions.
 
 var errInterrupted = upstream.Unsent(overdue.ErrInterrupted)
-
-// reservation is the slot that a request holds at a backend.
-type reservation struct {
-	choice       route.Choice // the reserved backend, if its Slot is not nil
-	pickedAt     time.Time
-	waitedInTurn bool         // for choice, as search.Step.InTurn reports it
-	moves        uint8        // how often the request has swapped its backend or ended a connect early
-	turn         backlog.Turn // at the overload gate of choice
-}
 
 // silenceWatch watches the machine of a reserved backend for one request: an outbound, or a guest at its home.
 type silenceWatch struct {
@@ -89,16 +78,16 @@ func (w silenceWatch) dial(ctx context.Context, mayAbort bool, connect func(cont
 	return conn, err
 }
 
-// ofBackend returns the watch for a request to the reserved backend, or nil. Only with mayAbort can that end the request.
-func (w silenceWatch) ofBackend(mayAbort bool) upstream.Watch {
+// watchBackend returns the watch for a request to the reserved backend, or nil. Only with mayAbort can that end the request.
+func (w silenceWatch) watchBackend(mayAbort bool) upstream.Watch {
 	if !w.isOn() {
 		return nil
 	}
 	return w.server.cfg.Overdue.NewWait(w.client(), mayAbort)
 }
 
-// ofHome is ofBackend for a guest at the POP that has sent it.
-func (w silenceWatch) ofHome(mayAbort bool) upstream.Watch {
+// watchHome is watchBackend for a guest at the POP that has sent it.
+func (w silenceWatch) watchHome(mayAbort bool) upstream.Watch {
 	if !mayAbort || !w.isOn() {
 		return nil
 	}

@@ -14,4 +14,6 @@
 // a message. The binding then keeps the key there when backends or loads change. It is a last-writer-wins register, see Merge.
 //
 // Package route gathers the facts for Choose, and meshwide.KeySharer sends the messages.
+//
+// cookie.go has the format of the cookie for sticky sessions.
 package affinity

@@ -23,7 +23,10 @@ func CheckEarlier(file, key string) error {
 	}
 	secret := keyFileOf(file)
 	if old, err := os.ReadFile(secret); err == nil {
-		text, _ := human.ReadSecret(string(old)) // after an error it is empty, and so no key
+		text, err := human.ReadSecret(string(old))
+		if err != nil {
+			return fmt.Errorf("the cluster key in %s %w", secret, err)
+		}
 		if earlier, err := identity.ParseKey(text); err != nil || earlier.ID() != k.ID() {
 			return fmt.Errorf("the file %s holds the secret of another mesh, and the configuration file %s does not use it: rejoin that mesh with \"edgeproxy join\" and its token, or move the secret file away", secret, file)
 		}

@@ -70,9 +70,28 @@ func parse(text string) *File {
 	return f
 }
 
+// noBreakLayout matches a no-break space where YAML needs a plain one. YAML would make it part of a key or a value.
+var noBreakLayout = regexp.MustCompile(`(?m)(^|[:-]) *\x{a0}|\x{a0} *\r?$`)
+
+// lineWithNoBreakSpace returns the first line that noBreakLayout matches, or 0.
+func lineWithNoBreakSpace(text string) int {
+	if !strings.Contains(text, "\u00a0") { // far quicker than the pattern
+		return 0
+	}
+	at := noBreakLayout.FindStringIndex(text)
+	if at == nil {
+		return 0
+	}
+	return 1 + strings.Count(text[:at[0]], "\n")
+}
+
 // read adds the sections of one file.
 func (f *File) read(text string, aliases *yamldoc.Expander) {
 	f.exported = strings.HasPrefix(text, exportMark)
+	if line := lineWithNoBreakSpace(text); line > 0 && !f.exported { // an export has one only in a value, such as an error page
+		f.addMistake(line, "has a no-break space (U+00A0), as in text from a web page; replace each by a plain space")
+		return
+	}
 	root, err := yamldoc.Parse([]byte(text))
 	if root != nil {
 		err = aliases.Expand(root)
@@ -251,7 +270,7 @@ func (c *setting) plain(text string) string {
 			return word
 		}
 	}
-	if c.Field.Kind != schema.Integer || !strings.ContainsAny(text, ".eEdhms") {
+	if c.Field.Kind != schema.Integer || !strings.ContainsAny(text, ".eEwdhms") {
 		return text
 	}
 	if number, ok := human.DurationInUnits(text, c.Field.Unit); ok {

@@ -97,9 +97,9 @@ func (c *setting) routesIn(value any) httproute.List {
 
 // routesNode returns routes as a mapping.
 func routesNode(list httproute.List) *yaml.Node {
-	all, byPlace := &yaml.Node{Kind: yaml.MappingNode}, list.Map()
+	all, byPattern := &yaml.Node{Kind: yaml.MappingNode}, list.Map()
 	for _, r := range list {
-		settings, values := &yaml.Node{Kind: yaml.MappingNode}, byPlace[r.Pattern.String()]
+		settings, values := &yaml.Node{Kind: yaml.MappingNode}, byPattern[r.Pattern.String()]
 		for _, s := range httproute.Settings {
 			value, isSet := values[s.Name]
 			if !isSet {

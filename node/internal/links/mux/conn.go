@@ -61,7 +61,7 @@ func (c *clientConn) Read(b []byte) (int, error) {
 	}
 	n, err := c.stream.Read(b)
 	c.chunkLeft -= n // not used without chunks
-	c.link.links.bytesIn.Add(uint64(n))
+	c.link.mux.bytesIn.Add(uint64(n))
 	return n, err
 }
 
@@ -95,14 +95,14 @@ func (c *clientConn) writeChunk(b []byte) error {
 	size := len(b) - chunkHeader
 	binary.BigEndian.PutUint16(b, uint16(size))
 	_, err := c.stream.Write(b)
-	c.link.links.bytesOut.Add(uint64(size))
+	c.link.mux.bytesOut.Add(uint64(size))
 	return err
 }
 
 // Write sends b to the peer.
 func (c *clientConn) Write(b []byte) (int, error) {
 	n, err := c.stream.Write(b)
-	c.link.links.bytesOut.Add(uint64(n))
+	c.link.mux.bytesOut.Add(uint64(n))
 	return n, err
 }
 

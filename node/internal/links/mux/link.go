@@ -27,7 +27,7 @@ var errSilent = errors.New("the other POP does not answer on the link")
 // The main connection carries small writes and all that controls the streams. Bulk connections
 // carry large writes. If one connection breaks, the link ends, because data may be lost.
 type link struct {
-	links   *Mux
+	mux     *Mux
 	peer    *peer
 	id      uint32 // chosen by the side that has dialled
 	dialled bool   // by this side
@@ -75,7 +75,7 @@ type linkConn struct {
 // read.
 func newLink(t *Mux, p *peer, conn net.Conn, id uint32, dialled bool) *link {
 	l := &link{
-		links: t, peer: p, id: id, dialled: dialled, nextID: 2, streams: map[uint32]*stream{},
+		mux: t, peer: p, id: id, dialled: dialled, nextID: 2, streams: map[uint32]*stream{},
 		ended:    make(chan struct{}),
 		activity: activity{rtt: assumedRTT, lastStream: time.Now(), lastCheck: time.Now()},
 	}
@@ -97,7 +97,7 @@ func (l *link) addConnLocked(conn net.Conn) *linkConn {
 	c := &linkConn{Conn: conn, batchSize: maxPiece, lastRead: time.Now()}
 	isBulk := l.main != nil
 	isLocal := isBulk && l.activity.rtt < sys.LocalRTT
-	if c.hasBBR = !isLocal && l.links.preferBBR(conn); isLocal || isBulk && c.hasBBR {
+	if c.hasBBR = !isLocal && l.mux.preferBBR(conn); isLocal || isBulk && c.hasBBR {
 		c.batchSize = maxWrite
 		sys.LimitUnsent(conn, maxUnsentBulk)
 	} else {

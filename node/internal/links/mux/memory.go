@@ -43,7 +43,7 @@ func (m *memory) allowsWindow(size int) bool {
 
 func (l *link) chargeLocked(bytes int) {
 	l.memory += bytes
-	l.links.memory.used.Add(int64(bytes))
+	l.mux.memory.used.Add(int64(bytes))
 }
 
 func (s *stream) chargeLocked(bytes int) {

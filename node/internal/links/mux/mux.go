@@ -68,7 +68,7 @@ type Mux struct {
 	retired  bool                        // set by Retire
 }
 
-// New returns Mux without connections. It opens nothing.
+// New returns a Mux without connections. It opens nothing.
 func New(cfg Config, log zerolog.Logger) *Mux {
 	if cfg.Open == nil {
 		cfg.Open = func(context.Context, string) (net.Conn, error) {

@@ -29,7 +29,7 @@ func (l *link) readFrames(c *linkConn) {
 			l.progress.Broadcast()
 			return
 		}
-		l.links.enforceMemoryLimit()
+		l.mux.enforceMemoryLimit()
 	}
 }
 
@@ -85,7 +85,7 @@ func (l *link) handleSignalLocked(c *linkConn, h header) {
 		}
 		if !l.draining {
 			l.draining = true
-			go l.links.linkChanged(l.peer)
+			go l.mux.linkChanged(l.peer)
 		}
 	}
 }
@@ -127,14 +127,14 @@ func (l *link) acceptLocked(id uint32) error {
 	if l.streams[id] != nil || id%2 == l.nextID%2 {
 		return errors.New("the other POP opened a stream (client connection) with an invalid ID on the link")
 	}
-	if l.links.memory.isFull() {
+	if l.mux.memory.isFull() {
 		l.sendLocked(l.main, header{kind: typeWindow, flags: flagRST, stream: id})
 		return nil
 	}
 	s := l.addStreamLocked(id)
 	l.sendLocked(l.main, header{kind: typeWindow, flags: flagACK, stream: id})
-	l.links.active.Add(1) // before serveClient checks for Retire, so that the process does not exit meanwhile
-	go l.links.serveClient(&clientConn{stream: s})
+	l.mux.active.Add(1) // before serveClient checks for Retire, so that the process does not exit meanwhile
+	go l.mux.serveClient(&clientConn{stream: s})
 	return nil
 }
 

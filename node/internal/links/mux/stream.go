@@ -177,7 +177,7 @@ func (s *stream) awaitRoomLocked() (int, error) {
 }
 
 func (s *stream) Write(b []byte) (n int, err error) {
-	defer s.link.links.enforceMemoryLimit()
+	defer s.link.mux.enforceMemoryLimit()
 	s.link.mu.Lock()
 	defer s.link.mu.Unlock()
 	for n < len(b) {

@@ -120,9 +120,9 @@ func (l *link) warmUpLocked(c *linkConn, bytes int) {
 		return
 	}
 	w.ends = now.Add(warmRoundTrips * l.activity.rtt) // also without BBR, because the peer may have it
-	budget := l.links.bulkWarmBudget
+	budget := l.mux.bulkWarmBudget
 	if c == l.main {
-		budget = l.links.warmBudget
+		budget = l.mux.warmBudget
 	}
 	if c.hasBBR && budget.AllowN(now, more) {
 		w.left += more

@@ -66,11 +66,11 @@ func (l *link) watch() {
 	for {
 		select {
 		case <-l.ended:
-			l.links.removeLink(l)
+			l.mux.removeLink(l)
 			return
 		case <-timer.C:
 		}
-		idleLimit := l.links.idleLimit(l)
+		idleLimit := l.mux.idleLimit(l)
 		l.mu.Lock()
 		now, wasSilent := time.Now(), l.activity.silent
 		l.checkAnswersLocked(now)
@@ -86,10 +86,10 @@ func (l *link) watch() {
 		}
 		l.mu.Unlock()
 		if silent != wasSilent {
-			l.links.linkChanged(l.peer)
+			l.mux.linkChanged(l.peer)
 		}
 		if silent || wasSilent {
-			l.links.updateSlots(l, silence)
+			l.mux.updateSlots(l, silence)
 		}
 	}
 }
@@ -190,7 +190,7 @@ func (l *link) addBulkConnsLocked(n int) {
 func (l *link) dialBulkConn() (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), dialTimeout)
 	defer cancel()
-	conn, err := l.links.cfg.Open(ctx, l.peer.name)
+	conn, err := l.mux.cfg.Open(ctx, l.peer.name)
 	if err != nil {
 		return nil, err
 	}

@@ -23,7 +23,7 @@ type receiveWindow struct {
 // grantLocked notes that n bytes were read. After a quarter of the window it lets the peer send
 // more. The window grows until it lasts four round trips, and shrinks if the reader falls behind.
 func (s *stream) grantLocked(n int) {
-	in, memory := &s.in, &s.link.links.memory
+	in, memory := &s.in, &s.link.mux.memory
 	if in.consumed += n; in.consumed < in.size/4 || in.complete {
 		return
 	}
@@ -55,7 +55,7 @@ func (s *stream) setReadAhead(on bool) {
 
 // readAheadLocked doubles a full window that reads ahead, if there is memory for that.
 func (s *stream) readAheadLocked() {
-	in, memory := &s.in, &s.link.links.memory
+	in, memory := &s.in, &s.link.mux.memory
 	if !in.readsAhead || in.credit > 0 || in.err != nil {
 		return
 	}
@@ -76,7 +76,7 @@ func (s *stream) shrinkWindowLocked(size int) {
 }
 
 func (s *stream) resizeWindowLocked(size int) {
-	s.link.links.memory.windows.Add(int64(max(size, initialWindow) - max(s.in.size, initialWindow)))
+	s.link.mux.memory.windows.Add(int64(max(size, initialWindow) - max(s.in.size, initialWindow)))
 	s.in.size = size
 }
 

@@ -31,7 +31,7 @@ const SilentAfter = 10 * time.Second
 type Config struct {
 	Self    string                         // name of this POP
 	Version string                         // of this program
-	Listen  string                         // address of its default listener
+	Listen  func() string                  // returns the address of its default listener
 	Now     func() time.Time               // returns mesh time
 	State   func() steering.State          // returns the state of this POP
 	Load    func() []api.POPLoad           // returns the connections of each POP
@@ -62,7 +62,7 @@ func (p *POPs) List() []api.POPInfo {
 	for _, load := range p.cfg.Load() {
 		m, _ := list.Get(load.Node)
 		if load.Node == p.cfg.Self {
-			m.Version, m.State, m.ClientAddr = p.cfg.Version, p.cfg.State(), p.cfg.Listen
+			m.Version, m.State, m.ClientAddr = p.cfg.Version, p.cfg.State(), p.cfg.Listen()
 		}
 		info := api.POPInfo{POPLoad: load, Version: m.Version, Listen: m.ClientAddr, Addrs: m.PublicAddrs, BehindNAT: m.BehindNAT && len(m.PublicAddrs) == 0}
 		if len(info.Addrs) == 0 && m.Addr.IsValid() {

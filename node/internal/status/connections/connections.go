@@ -9,6 +9,9 @@
 //	hour := c.LastHour() // their number in the last hour
 //
 // A POP that does not answer within two seconds is named in the result.
+//
+// It also gathers the past warnings of all POPs (past_warnings.go), their view of one backend (backend.go), and their load
+// (load.go).
 package connections
 
 import (
