@@ -7,20 +7,14 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/textproto"
 	"strconv"
 	"strings"
-
-	"github.com/edgeproxy/edgeproxy/internal/wire"
-	"golang.org/x/net/http/httpguts"
 )
 
 // This file reads the responses of a backend that speaks HTTP/1.
 //
-// It first waits for the whole header. It parses a plain response itself, because that is faster, and leaves any other
-// to net/http. For a plain response both give the same result, which FuzzReadResponse checks.
-//
-// net/http reads as a client does, so an http1Reader adds what a proxy needs:
+// It waits for the whole header, and then lets net/http parse it. That reads as a client does,
+// so an http1Reader adds what a proxy needs:
 //
 //   - It removes blanks before the colon of a field (RFC 9112, 5.1).
 //   - It keeps the header Connection also if that has "close", so that the caller can drop the fields that it lists.
@@ -45,9 +39,6 @@ func (r *http1Reader) ReadResponse(request *http.Request) (*http.Response, error
 	head, err := r.peekHead()
 	if err != nil {
 		return nil, err
-	}
-	if res := r.readPlain(head, request); res != nil {
-		return res, nil
 	}
 	raw := repair(head)
 	if raw.hasRepairedLength && raw.hasTransferEncoding {
@@ -157,55 +148,3 @@ func parseLength(text string) int64 {
 	}
 	return int64(length)
 }
-
-// readPlain reads a 200 of HTTP/1.1 that has a body, one length, and a connection that stays open. For any other
-// response it reads nothing, and returns nil.
-func (r *http1Reader) readPlain(head []byte, request *http.Request) *http.Response {
-	fields, isOK := bytes.CutPrefix(head, []byte("HTTP/1.1 200 OK\r\n"))
-	if !isOK || request.Method == http.MethodHead || isLikelyChunked(fields) {
-		return nil
-	}
-	h := parseFields(string(fields))
-	hasOneLength := len(h["Content-Length"]) == 1 && h["Transfer-Encoding"] == nil
-	if !hasOneLength || httpguts.HeaderValuesContainsToken(h["Connection"], "close") {
-		return nil
-	}
-	length, gainsCacheControl := parseLength(h["Content-Length"][0]), h["Pragma"] != nil && h["Cache-Control"] == nil
-	if length <= 0 || gainsCacheControl {
-		return nil
-	}
-	_, _ = r.Discard(len(head)) // it is in the buffer
-	body := &sizedBody{wire.SizedReader{From: r.Reader, Left: length, ErrShort: io.ErrUnexpectedEOF}}
-	return &http.Response{Status: "200 OK", StatusCode: http.StatusOK, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
-		Header: h, ContentLength: length, Body: body, Request: request}
-}
-
-// isLikelyChunked only saves parsing a frequent kind of header twice.
-func isLikelyChunked(fields []byte) bool { return bytes.Contains(fields, []byte("chunked\r\n")) }
-
-// parseFields returns nil unless text is valid fields and then an empty line, each with CR LF.
-func parseFields(text string) http.Header {
-	count := strings.Count(text, "\n")
-	h, values := make(http.Header, count), make([]string, count) // one allocation for all values
-	for i := 0; text != "\r\n"; i++ {
-		var line string
-		line, text, _ = strings.Cut(text, "\n")
-		line, hasCR := strings.CutSuffix(line, "\r")
-		name, value, hasColon := strings.Cut(line, ":")
-		if !hasCR || !hasColon || !httpguts.ValidHeaderFieldName(name) || !httpguts.ValidHeaderFieldValue(value) {
-			return nil
-		}
-		name, values[i] = http.CanonicalHeaderKey(name), textproto.TrimString(value)
-		if earlier := h[name]; earlier != nil {
-			h[name] = append(earlier, values[i])
-		} else {
-			h[name] = values[i : i+1 : i+1]
-		}
-	}
-	return h
-}
-
-// sizedBody is a body with a length. Unlike io.NopCloser, it takes no second allocation.
-type sizedBody struct{ wire.SizedReader }
-
-func (b *sizedBody) Close() error { return nil }

@@ -138,7 +138,7 @@ var (
 )
 
 // FuzzReadResponse: the result does not depend on how bytes arrive. It is that of net/http, except for the three
-// differences that the package names. A plain response has none of them.
+// differences that http1_reader.go names.
 func FuzzReadResponse(f *testing.F) {
 	for text := range responses {
 		if len(text) < 1<<10 {
