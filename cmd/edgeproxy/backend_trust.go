@@ -74,9 +74,6 @@ func readPEM(name string) (string, error) {
 	if _, err := x509.ParseCertificate(data); err == nil {
 		data = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: data})
 	}
-	if err != nil {
-		return "", err
-	}
 	// Package pem silently skips a block with an invisible character, as in two files with byte order marks that were joined.
 	text := invisible.ReplaceAllString(human.DecodeFile(string(data)), "")
 	for _, line := range pemBoundary.FindAllString(text, -1) {
@@ -84,5 +81,5 @@ func readPEM(name string) (string, error) {
 			return "", fmt.Errorf("%s %w", name, err)
 		}
 	}
-	return strings.TrimSpace(text), nil
+	return strings.TrimSpace(text), err
 }
