@@ -4,7 +4,7 @@ package networks
 
 import (
 	"fmt"
-	"net"
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
@@ -58,8 +58,7 @@ func TestOverlayNetListensAtItsOwnAddress(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	own, _, _ := strings.Cut(device.Addresses[0], "/")
-	addr := net.JoinHostPort(own, "5353")
+	addr := netip.AddrPortFrom(device.Addresses[0].Addr(), 5353).String()
 	p.Stop(t)
 	p.SetEnv("EDGEPROXY_DNS_ADDR", addr)
 	p.Start(t)

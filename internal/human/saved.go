@@ -23,7 +23,7 @@ var typographic = regexp.MustCompile(`[\x{2010}-\x{201f}\x{2212}\p{Pi}\p{Pf}\p{C
 func ReadSecret(text string) (string, error) {
 	text = strings.TrimSpace(DecodeFile(text))
 	if found := typographic.FindString(text); found != "" {
-		return "", fmt.Errorf("has the character %#U, which an editor or a web page has put in: copy it again as plain text", []rune(found)[0])
+		return "", fmt.Errorf("has the character %#U from an editor or a web page (copy it again as plain text)", []rune(found)[0])
 	}
 	return text, nil
 }

@@ -12,7 +12,7 @@ import (
 func (s *Server) services(w http.ResponseWriter, r *http.Request) {
 	services, err := s.pop.Services(r.Context())
 	hideSecrets(r, services)
-	s.respond(w, http.StatusOK, api.ServiceList{wire.OrEmpty(services)}, err)
+	s.respond(w, http.StatusOK, api.ServiceList{Services: wire.OrEmpty(services)}, err)
 }
 
 func (s *Server) service(w http.ResponseWriter, r *http.Request) {
@@ -66,7 +66,7 @@ func (s *Server) deleteApp(w http.ResponseWriter, r *http.Request) {
 		s.log.Info().Str("app", app).Int("backends", len(deleted.Backends)).Msg("app removed through the admin API")
 		sendEffects()
 	}
-	s.respond(w, http.StatusOK, api.DeletedApp{wire.OrEmpty(deleted.Backends), wire.OrEmpty(deleted.Unserved)}, err)
+	s.respond(w, http.StatusOK, api.DeletedApp{Backends: wire.OrEmpty(deleted.Backends), Unserved: wire.OrEmpty(deleted.Unserved)}, err)
 }
 
 func (s *Server) purge(w http.ResponseWriter, r *http.Request) {
