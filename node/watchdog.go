@@ -47,8 +47,8 @@ type watchedLayer struct {
 func (l watchedLayer) Replaced() bool                    { return l.d.Replaced() }
 func (l watchedLayer) Replace(ctx context.Context) error { return l.replaceDataLayer(ctx, l.d) }
 
-// Loops implements readiness.DataLayer. While another program locks the database, a loop can queue behind many
-// writes that time out one after the other. So each timeout counts as a step of all loops.
+// Loops implements readiness.DataLayer. A loop can queue behind a large change on a slow machine, or behind many
+// writes that time out while another program locks the database. So their progress counts as steps of all loops.
 func (l watchedLayer) Loops() []*loops.ProgressWatch {
 	all := []*loops.ProgressWatch{{Name: "database", At: l.d.Loader.Progress}}
 	if m := l.d.Replication; m != nil {
@@ -56,7 +56,7 @@ func (l watchedLayer) Loops() []*loops.ProgressWatch {
 	}
 	for _, loop := range all {
 		ownSteps := loop.At
-		loop.At = func() uint64 { return ownSteps() + 2*l.d.Store.LockTimeouts() } // a step adds 2
+		loop.At = func() uint64 { return ownSteps() + 2*l.d.Store.LockProgress() } // a step adds 2
 	}
 	return all
 }

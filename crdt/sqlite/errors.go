@@ -50,9 +50,6 @@ func needsReopen(err error) bool {
 	return true
 }
 
-// LockTimeouts returns how many calls have failed with ErrLocked.
-func (s *Store) LockTimeouts() uint64 { return s.lockTimeouts.Load() }
-
 // explain adds the file name and the remedy to an error of the driver. It also counts the lock timeouts.
 func (s *Store) explain(doing string, err error) error {
 	if err == nil {
@@ -65,7 +62,7 @@ func (s *Store) explain(doing string, err error) error {
 	}
 	switch code {
 	case codeBusy, codeLocked:
-		s.lockTimeouts.Add(1)
+		s.lockProgress.Add(1)
 		kind, remedy = ErrLocked, "another process holds the lock; end its transaction (fuser "+s.path+" shows the process)"
 	case codeReadOnly:
 		kind, remedy = ErrReadOnly, "give this user write permission for the file and its directory, and for its -wal and -shm files"
