@@ -1,7 +1,7 @@
 # The image of the lab: edgeproxy and mock-backend, static, and nothing else.
 # Where no registry is reachable, "task docker-build" makes the same from
 # binaries that were built outside: deploy/prebuilt.Dockerfile.
-FROM golang:1.26-bookworm AS build
+FROM golang:1.27-bookworm AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download

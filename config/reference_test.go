@@ -94,7 +94,7 @@ func TestUnknownFlag(t *testing.T) {
 func TestHelp(t *testing.T) {
 	fs := pflag.NewFlagSet("serve", pflag.ContinueOnError)
 	AddFlags(fs)
-	help := fs.FlagUsages()
+	help := strings.ReplaceAll(fs.FlagUsages(), "[=true|false]", "")
 	lines := strings.Split(help, "\n")
 	for _, s := range Settings() {
 		if s.Flag == "" {

@@ -95,11 +95,12 @@ func TestTrailerFollowsABodyWithALength(t *testing.T) {
 	}
 }
 
-func TestWrongLengthOfAnHTTP2RequestGets400(t *testing.T) {
+func TestWrongLengthOfAnHTTP2RequestIsRefused(t *testing.T) {
 	r := startSites(t, setup{targets: []target{webBackend(t, "a", describing)}}, plainSite)
 	for _, c := range []struct{ lengths, body, status string }{
-		{"2", "ab", "200"}, {"2|02", "ab", "200"}, {"0", "", "200"},
-		{"2", "", "400"}, {"", "ab", "400"}, {"+2", "ab", "400"}, {"2|3", "ab", "400"}, {"0|2", "", "400"},
+		{"2", "ab", "200"}, {"2|2", "ab", "200"}, {"0", "", "200"},
+		{"", "ab", "400"}, {"+2", "ab", "400"},
+		{"2", "", "PROTOCOL_ERROR"}, {"2|3", "ab", "PROTOCOL_ERROR"}, {"0|2", "", "PROTOCOL_ERROR"}, // net/http resets the stream
 	} {
 		var block bytes.Buffer
 		fields := hpack.NewEncoder(&block)
@@ -119,16 +120,21 @@ func TestWrongLengthOfAnHTTP2RequestGets400(t *testing.T) {
 		if c.status == "200" && c.body != "" { // net/http would reset the stream of a body that it does not expect
 			_ = frames.WriteData(1, true, []byte(c.body))
 		}
-		for status := ""; status == ""; {
+		status := ""
+		for status == "" {
 			frame, err := frames.ReadFrame()
 			if err != nil {
 				t.Fatalf("%+v: %v", c, err)
 			}
-			if header, ok := frame.(*http2.MetaHeadersFrame); ok {
-				if status = header.PseudoValue("status"); status != c.status {
-					t.Errorf("%+v gets %s", c, status)
-				}
+			switch frame := frame.(type) {
+			case *http2.MetaHeadersFrame:
+				status = frame.PseudoValue("status")
+			case *http2.RSTStreamFrame:
+				status = frame.ErrCode.String()
 			}
+		}
+		if status != c.status {
+			t.Errorf("%+v gets %s", c, status)
 		}
 		conn.Close()
 	}

@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"net/netip"
@@ -27,7 +28,7 @@ var plainSite = mesh.Service{App: "web", Mode: mesh.TCP, HTTP: mesh.HTTP1}
 // webBackend starts a backend of the app web. It speaks HTTP/1.1 and h2c.
 func webBackend(t testing.TB, id string, handler http.HandlerFunc) target {
 	ln := listen(t)
-	server := &http.Server{Handler: handler, DisableGeneralOptionsHandler: true, Protocols: new(http.Protocols)}
+	server := &http.Server{Handler: handler, DisableGeneralOptionsHandler: true, MaxHeaderValueCount: math.MaxInt, Protocols: new(http.Protocols)}
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetUnencryptedHTTP2(true)
 	go func() { _ = server.Serve(ln) }()

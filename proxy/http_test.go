@@ -117,6 +117,18 @@ func TestLargeHeaderGets431(t *testing.T) {
 	})
 }
 
+// TestManyHeaderFieldsPass: only the size of a header is limited. net/http by itself refuses more than 500 fields.
+func TestManyHeaderFieldsPass(t *testing.T) {
+	var fields []string
+	for range 1000 {
+		fields = append(fields, "X-Tag", "a")
+	}
+	eachProto(t, func(t *testing.T, proto string) {
+		backend := webBackend(t, "a", saying("a"))
+		startSites(t, setup{targets: []target{backend}}, site("web")).browser(t, proto).get(t, "/", fields...).expect(t, 200, "a")
+	})
+}
+
 func TestTrustedForwarderNamesTheClient(t *testing.T) {
 	settings := Settings{Forwarders: append(loopback, netip.MustParsePrefix("10.0.0.0/8"))}
 	r := startSites(t, setup{Config: Config{Settings: settings}, targets: []target{webBackend(t, "a", describing)},

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 )
 
 // firstCommands begin the top-level help, in this order. They are in no group.
@@ -23,8 +24,8 @@ func printUsage(cmd *cobra.Command) error {
 	}
 	usage += helpSection("Examples:", cmd.Example)
 	usage += commandSections(cmd)
-	usage += helpSection("Flags:", cmd.LocalFlags().FlagUsagesWrapped(helpWidth))
-	usage += helpSection("Global Flags:", cmd.InheritedFlags().FlagUsagesWrapped(helpWidth))
+	usage += helpSection("Flags:", flagUsages(cmd.LocalFlags(), helpWidth))
+	usage += helpSection("Global Flags:", flagUsages(cmd.InheritedFlags(), helpWidth))
 	if cmd.HasAvailableSubCommands() {
 		usage += fmt.Sprintf("\nUse \"%s [command] --help\" for more information about a command.\n", cmd.CommandPath())
 	}
@@ -51,6 +52,20 @@ func commandSections(cmd *cobra.Command) string {
 		text += helpSection(group.Title, byGroup[group.ID])
 	}
 	return text + helpSection("Additional Commands:", byGroup[""])
+}
+
+// flagUsages lists flags in lines of this width. pflag writes [=true|false] after each switch, so it gets copies
+// whose values lack the method IsBoolFlag.
+func flagUsages(flags *pflag.FlagSet, width int) string {
+	copies := pflag.FlagSet{SortFlags: flags.SortFlags}
+	flags.VisitAll(func(f *pflag.Flag) {
+		shown := *f
+		if f.Value.Type() == "bool" {
+			shown.Value = struct{ pflag.Value }{f.Value}
+		}
+		copies.AddFlag(&shown)
+	})
+	return copies.FlagUsagesWrapped(width)
 }
 
 // helpSection returns lines under their title, or "" if there are none.

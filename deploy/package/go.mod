@@ -1,6 +1,6 @@
 module github.com/edgeproxy/edgeproxy/deploy/package
 
-go 1.26.8
+go 1.27.5
 
 tool github.com/goreleaser/nfpm/v2/cmd/nfpm
 

@@ -214,8 +214,8 @@ func TestMetadata(t *testing.T) {
 		t.Errorf("printable = %q", got)
 	}
 	for field, c := range map[string][2]string{
-		"binary_format_major_version": {"\xa1\x02", "version 3 of the MaxMind DB format"},
-		"ip_version":                  {"\xa1\x06", "IP version 3"},
+		"binary_format_major_version": {"\xa1\x02", "format major version: 3"},
+		"ip_version":                  {"\xa1\x06", "IP version: 3"},
 	} {
 		data := allSchemas(t)
 		at := bytes.LastIndex(data, []byte(field)) + len(field)

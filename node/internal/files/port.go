@@ -16,6 +16,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/files/php"
 	"github.com/edgeproxy/edgeproxy/node/internal/installation"
 	"github.com/edgeproxy/edgeproxy/proxy"
+	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
 )
 
 // port serves the directory of one backend.
@@ -116,7 +117,8 @@ func (s *Servers) newServer(p *port) *http.Server {
 				s.connections.Done()
 			}
 		},
-		ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute, Protocols: new(http.Protocols), ErrorLog: log.New(s.sampledLog, "", 0),
+		MaxHeaderValueCount: httpmsg.MaxHeaderBytes, // as many as the proxy lets through
+		ReadHeaderTimeout:   10 * time.Second, IdleTimeout: 2 * time.Minute, Protocols: new(http.Protocols), ErrorLog: log.New(s.sampledLog, "", 0),
 	}
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetUnencryptedHTTP2(true) // for a service with --http=h2c

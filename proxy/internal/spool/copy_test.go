@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
@@ -36,7 +37,10 @@ type stream struct {
 // openStreams returns the bodies of a request and of its response, which have no length.
 func openStreams(t *testing.T, protocols *http.Protocols) map[string]stream {
 	clientEnd, serverEnd := net.Pipe()
-	t.Cleanup(func() { clientEnd.Close() })
+	t.Cleanup(func() {
+		clientEnd.Close()
+		time.Sleep(time.Second) // the server lingers after a body that was not read to its end
+	})
 	upload, toUpload := io.Pipe()
 	download, toDownload := io.Pipe()
 	received, isRead := make(chan io.Reader, 1), t.Context().Done()

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
 	"github.com/rs/zerolog"
 )
 
@@ -58,6 +59,7 @@ func (l *Listener) httpServer(idle time.Duration) *http.Server {
 		ReadHeaderTimeout:            headerTimeout,
 		IdleTimeout:                  idle,
 		MaxHeaderBytes:               maxParsedHeader,
+		MaxHeaderValueCount:          httpmsg.MaxHeaderBytes, // only the size is limited
 		Protocols:                    new(http.Protocols),
 		HTTP2: &http.HTTP2Config{MaxConcurrentStreams: maxStreams, MaxReadFrameSize: 64 << 10,
 			MaxReceiveBufferPerStream: streamWindow, MaxReceiveBufferPerConnection: connectionWindow},

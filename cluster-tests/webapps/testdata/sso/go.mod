@@ -1,7 +1,7 @@
 // The login server and the provider of TestLoginsGuide. A module of their own keeps them out of edgeproxy's dependencies.
 module github.com/edgeproxy/edgeproxy/cluster-tests/webapps/testdata/sso
 
-go 1.26.8
+go 1.27.5
 
 tool github.com/oauth2-proxy/oauth2-proxy/v7
 

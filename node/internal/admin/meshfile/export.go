@@ -6,11 +6,10 @@ import (
 	"maps"
 	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/schema"
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 // exportMark is the first line of the exports of all versions.
@@ -163,16 +162,10 @@ func scalar(value any) *yaml.Node {
 
 // writeIndented writes one entry. The encoder would keep all events of a whole file in memory.
 func writeIndented(out *bytes.Buffer, n *yaml.Node) error {
-	var text strings.Builder
-	enc := yaml.NewEncoder(&text)
-	enc.SetIndent(2)
-	if err := enc.Encode(n); err != nil {
-		return err
-	}
-	err := enc.Close()
-	for line := range strings.Lines(text.String()) {
+	text, err := yaml.Dump(n, yaml.WithV3Defaults(), yaml.WithIndent(2), yaml.WithLineWidth(-1)) // a value stays on its line
+	for line := range bytes.Lines(text) {
 		out.WriteString("  ")
-		out.WriteString(line)
+		out.Write(line)
 	}
 	return err
 }
