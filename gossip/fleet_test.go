@@ -13,13 +13,13 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/crdt/crdttest"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/rs/zerolog"
 )
 
@@ -61,7 +61,7 @@ func (s fillingStore) Apply(ctx context.Context, peer string, d crdt.Delta) (crd
 }
 
 func runFleet(t *testing.T, seed uint64, test func(*fleet)) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		network := memnet.New(memnet.Config{Seed: seed, Latency: 20 * time.Millisecond})
 		f := &fleet{t: t, net: network, random: rand.New(rand.NewPCG(seed, 7)), exists: map[string]bool{}}
 		defer network.Close()

@@ -17,7 +17,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/rs/zerolog"
 	"go.uber.org/goleak"
 )
@@ -113,7 +112,7 @@ func bubble(t *testing.T, cfg memnet.Config, names string, change func(*Config),
 		creds[name] = credentials(t, name, key)
 	}
 	t.Logf("seed %d", *seed)
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		cfg.Seed = *seed
 		l := &lab{t: t, net: memnet.New(cfg), pops: map[string]*pop{}, log: log, names: strings.Fields(names)}
 		defer l.net.Close()
@@ -202,8 +201,7 @@ func (l *lab) within(limit time.Duration, what string, ok func() bool) time.Dura
 			}
 			l.t.FailNow()
 		}
-		time.Sleep(max(time.Millisecond, time.Since(start).Truncate(time.Second)/10)) // checking costs real time
-		synctest.Wait()
+		synctest.Sleep(max(time.Millisecond, time.Since(start).Truncate(time.Second)/10)) // checking costs real time
 	}
 	return time.Since(start)
 }

@@ -10,9 +10,8 @@ import (
 	"net"
 	"os"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 )
 
 // pipeConn is a connection without a buffer: a write waits for the reader, as at a full socket.
@@ -42,7 +41,7 @@ func tlsPipe(t *testing.T) (client *tls.Conn, server *tlsConn) {
 }
 
 func TestCloseNotifyWaitsForAClientThatPauses(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		client, server := tlsPipe(t)
 		time.AfterFunc(time.Minute, func() { _, _ = io.Copy(io.Discard, client) })
 		if err := server.CloseWrite(); err != nil {
@@ -52,7 +51,7 @@ func TestCloseNotifyWaitsForAClientThatPauses(t *testing.T) {
 }
 
 func TestCloseNotifyEndsWithTheSession(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		_, server := tlsPipe(t)
 		time.AfterFunc(time.Minute, func() { _ = server.SetDeadline(pastDeadline) })
 		if err := server.CloseWrite(); !errors.Is(err, os.ErrDeadlineExceeded) {

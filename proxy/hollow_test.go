@@ -6,6 +6,7 @@ import (
 	"net"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/testkit"
@@ -67,7 +68,7 @@ func TestRoundTripsDoNotMakeACloseSlow(t *testing.T) {
 		"reset behind a link":     {"us-1", closingLine{err: errors.New("dial tcp: connect: connection reset by peer")}, true, true},
 		"refused behind a link":   {"us-1", closingLine{err: errors.New("dial tcp: connect: connection refused")}, false, false},
 	} {
-		testkit.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			server.dialer = &dialer.Dialer{TCP: c.line.Dial, Links: c.line}
 			if closes, quickly := server.ProbeSilently(t.Context(), &mesh.Backend{Through: c.through}); closes != c.closes || quickly != c.quickly {
 				t.Errorf("%s: closes %t, at once %t", name, closes, quickly)

@@ -4,9 +4,6 @@ import (
 	"slices"
 	"testing"
 	"testing/synctest"
-	"time"
-
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 )
 
 // writeLog has each write as one element.
@@ -18,7 +15,7 @@ func (l *writeLog) Write(b []byte) (int, error) {
 }
 
 func TestGathererJoinsOnlyWhatWasAnnounced(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var sent writeLog
 		g := &gatherer{to: &sent}
 		write := func(announced int, pieces ...string) {
@@ -35,8 +32,7 @@ func TestGathererJoinsOnlyWhatWasAnnounced(t *testing.T) {
 		g.Gather(2) // by another stream
 		write(2, "1", "2", "34", "5")
 		write(40, "f")
-		time.Sleep(maxGatherTime)
-		synctest.Wait()
+		synctest.Sleep(maxGatherTime)
 		write(0, "g")
 		if want := (writeLog{"a", "b", "cbody", "d", "e+body", "1234", "5", "f", "g"}); !slices.Equal(sent, want) {
 			t.Errorf("writes %q, want %q", sent, want)

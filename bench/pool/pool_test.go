@@ -14,7 +14,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
@@ -66,7 +65,7 @@ func TestTraceFollowsItsSeedAndLoad(t *testing.T) {
 }
 
 func TestBusyBackendQueuesAndMarksARequest(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b, start := newBackend(1), time.Now()
 		wasBusy := func() bool {
 			w := httptest.NewRecorder()

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt/history"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
@@ -71,7 +70,7 @@ func wantChanges(t *testing.T, got []string, want ...string) {
 }
 
 func TestChangesWaitForTheLastWrite(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		us := newRecordingPop(t, filepath.Join(t.TempDir(), "us.db"), "us-1")
 		raw(t, us.path, "INSERT INTO backends (id) VALUES ('a')")
 		time.AfterFunc(2*time.Second, func() { us.takeLocalChanges() })

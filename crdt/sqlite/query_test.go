@@ -11,9 +11,9 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
@@ -162,7 +162,7 @@ func TestQueryRefuses(t *testing.T) {
 		var a *Answer
 		var err error
 		// The clock stands still, so only a refusal can end the query, however slow the machine is.
-		testkit.InVirtualTime(t, func(t *testing.T) { a, err = Query(t.Context(), path, sql) })
+		synctest.Test(t, func(t *testing.T) { a, err = Query(t.Context(), path, sql) })
 		if err == nil {
 			t.Errorf("%q was answered: %.100s", name, fmt.Sprint(a.Rows))
 			continue

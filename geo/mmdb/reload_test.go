@@ -12,7 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/maxmind/mmdbwriter"
 )
 
@@ -66,7 +65,7 @@ func wantCountry(t *testing.T, r *Resolver, code string) {
 }
 
 func TestRunRename(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		path := file(t, one(t, "BR"))
 		r, since := watched(t, path, 0)
 		time.Sleep(5 * DefaultPoll)
@@ -91,7 +90,7 @@ func TestRunRename(t *testing.T) {
 
 // TestRunInPlace: a slow copy over the file is read once, when it is complete.
 func TestRunInPlace(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		path := file(t, one(t, "BR"))
 		r, since := watched(t, path, time.Second)
 		next := one(t, "DE")
@@ -123,7 +122,7 @@ func TestRunInPlace(t *testing.T) {
 }
 
 func TestRunBrokenReplacement(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		path := file(t, one(t, "BR"))
 		r, since := watched(t, path, time.Second)
 		write(t, path, []byte("not a database\n"))
@@ -161,7 +160,7 @@ func TestRunBrokenReplacement(t *testing.T) {
 // TestRunMissing: while the file is gone the old database serves; it is said once, and the return of the very same file
 // ends it, which must not be taken for no change.
 func TestRunMissing(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		path := file(t, one(t, "BR"))
 		r, since := watched(t, path, time.Second)
 		away := filepath.Join(t.TempDir(), "away")
@@ -186,7 +185,7 @@ func TestRunMissing(t *testing.T) {
 
 // TestRunGap: a tool that deletes first and writes then leaves a gap, which is no news if it is short.
 func TestRunGap(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		path := file(t, one(t, "BR"))
 		r, since := watched(t, path, time.Second)
 		if err := os.Remove(path); err != nil {
@@ -204,7 +203,7 @@ func TestRunGap(t *testing.T) {
 }
 
 func TestRunEmbedded(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := resolver(t, Config{})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()

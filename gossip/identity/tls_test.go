@@ -10,9 +10,8 @@ import (
 	"net"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 )
 
 // handshakeResult has the results of both sides, and all bytes that the client received.
@@ -217,7 +216,7 @@ func TestSetKeyringActsOnTheNextHandshake(t *testing.T) {
 // In a testing/synctest bubble it is the year 2000, when no certificate is valid.
 func TestWrongClockLocksNobodyOut(t *testing.T) {
 	sa, us := testCredentials(t, "sa-1", NewKeyring(testKey(1))), testCredentials(t, "us-1", NewKeyring(testKey(1)))
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		leaf := sa.current.Load().perKey[0]
 		_, err := leaf.cert.Leaf.Verify(x509.VerifyOptions{Roots: leaf.roots, CurrentTime: time.Now()})
 		if err == nil {

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
@@ -177,7 +178,7 @@ func (n *node) waitForWithin(t testing.TB, within time.Duration, want string) ti
 // bubble runs f in a testing/synctest bubble, with a network of its own.
 func bubble(t *testing.T, cfg memnet.Config, f func(t *testing.T, net *memnet.Net)) {
 	t.Helper()
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		net := memnet.New(cfg)
 		t.Cleanup(func() {
 			net.Close()

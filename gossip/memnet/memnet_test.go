@@ -10,10 +10,10 @@ import (
 	"os"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"go.uber.org/goleak"
 )
 
@@ -25,7 +25,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func bubble(t *testing.T, cfg memnet.Config, f func(t *testing.T, n *memnet.Net)) {
 	t.Helper()
 	cfg.Seed = seed
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := memnet.New(cfg)
 		defer n.Close()
 		f(t, n)

@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/rs/zerolog"
 )
 
@@ -15,7 +15,7 @@ import (
 // not forgotten while a replaced table fills again, or if only the key was removed from the
 // row.
 func TestForgottenPOPs(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := NewKeys(nil, zerolog.Nop())
 		both := [][]any{{"us-1", "key", "{}"}, {"eu-1", "key", "{}"}}
 		for _, c := range []struct {
@@ -62,7 +62,7 @@ func TestAnotherKey(t *testing.T) {
 }
 
 func TestAddedAfter(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p, began := NewKeys(nil, zerolog.Nop()), time.Now()
 		both := [][]any{{"us-1", "key", "{}"}, {"eu-1", "key", "{}"}}
 		p.Load(both[:1])

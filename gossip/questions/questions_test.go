@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip/poplist"
 	"github.com/edgeproxy/edgeproxy/gossip/questions"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 )
 
 type sendFunc func(peer, key string, body []byte)
@@ -23,7 +23,7 @@ func TestAnswersAndSilentPOPs(t *testing.T) {
 		"invalid": "map[new:7] [invalid] 2s",
 		"cut off": "map[new:7] [cut off] 2s",
 	} {
-		testkit.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var x *questions.Exchange
 			x = questions.New(sendFunc(func(to, key string, _ []byte) { _ = x.Receive(to, "l!"+key[2:], []byte(replies[to])) }))
 			ask := questions.Add(x, "disk", "free", func(context.Context, string, string) (int, error) { return 0, nil })

@@ -18,7 +18,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/gossip/membership"
 	"github.com/edgeproxy/edgeproxy/gossip/memnet"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/rs/zerolog"
 	"go.uber.org/goleak"
 )
@@ -63,7 +62,7 @@ func simulate(t *testing.T, cfg memnet.Config, f func(sim *simulation)) {
 	t.Logf("seed %d", *seed)
 	dir := t.TempDir()
 	realStart := time.Now()
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		cfg.Seed = *seed
 		sim := &simulation{t: t, net: memnet.New(cfg), dir: dir, random: rand.New(rand.NewPCG(*seed, 7))}
 		virtualStart := time.Now()
@@ -193,8 +192,7 @@ func (sim *simulation) waitFor(limit time.Duration, what string, ok func() bool)
 			sim.logPOPs()
 			sim.t.Fatalf("not %s within %v (seed %d)", what, limit, *seed)
 		}
-		time.Sleep(max(time.Millisecond, time.Since(begin)/100)) // each check costs real time
-		synctest.Wait()
+		synctest.Sleep(max(time.Millisecond, time.Since(begin)/100)) // each check costs real time
 	}
 	return time.Since(begin)
 }

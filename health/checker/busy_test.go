@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/testkit"
@@ -61,7 +62,7 @@ func (w *worker) failBetweenJobs() {
 
 // withWorkers checks n backends that all behave like w.
 func withWorkers(t *testing.T, n int, test func(t *testing.T, c *Checker, w *worker)) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := &worker{jobEnds: make(chan string)}
 		c := New(Config{Dial: w.dial, Busy: w.busy}, zerolog.Nop())
 		for i := range n {

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/health"
@@ -69,7 +70,7 @@ func target(i int) Target {
 
 // during runs the checker in virtual time while do looks on.
 func during(t *testing.T, do func(c *Checker, n *network)) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := &network{err: map[string]error{}, dials: map[string][]time.Time{}}
 		c := New(Config{Dial: n.dial}, zerolog.Nop())
 		ctx, cancel := context.WithCancel(t.Context())

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -167,7 +168,7 @@ func runOnce(m *Monitor) {
 
 func TestDifferencesGiveTheResultOfTheWholePass(t *testing.T) {
 	needs.Slow(t)
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := &randomFleet{random: rand.New(rand.NewPCG(1, 2)), backends: map[string]mesh.Backend{}}
 		partial, whole := f.start(t), f.start(t)
 		for step := range uint64(2000) {
@@ -200,7 +201,7 @@ func TestDifferencesGiveTheResultOfTheWholePass(t *testing.T) {
 }
 
 func TestNameThatFailedInASkippedSnapshotIsUpAgain(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := mesh.Backend{ID: "named", Host: "named.example", Addr: netip.MustParseAddrPort("10.0.0.1:80"), At: "us", Healthy: true}
 		f := &randomFleet{backends: map[string]mesh.Backend{b.ID: b}}
 		m := f.start(t)

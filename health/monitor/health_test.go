@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -96,7 +97,7 @@ const (
 // startPOPs runs the POPs us and eu in virtual time. They send each other a report every second
 // until cut is called.
 func startPOPs(t *testing.T, do func(us, eu *pop, cut func())) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		reporting, cut := context.WithCancel(ctx)
 		var running sync.WaitGroup
@@ -212,7 +213,7 @@ func TestBackendOfOnePOP(t *testing.T) {
 }
 
 func TestLivePOPWithoutReportsIsUnheard(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := &pop{router: route.NewRouter(route.NewAffinity(0, 0))}
 		m := monitor.New(monitor.Config{}, p.router, p, p, zerolog.Nop())
 		for i, step := range []struct{ alive, reports, want string }{

@@ -10,7 +10,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/health/monitor"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
@@ -29,7 +28,7 @@ type observer struct {
 
 // startObserver runs an observer in virtual time. Both checkers have said that db is up.
 func startObserver(t *testing.T, db mesh.Backend, do func(*observer)) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		o := &observer{pop: &pop{
 			self: mesh.POP{Node: "eu", Region: "eu"}, router: route.NewRouter(route.NewAffinity(0, 0)),
 			refused: map[string]bool{}, dials: map[string]int{}, watched: map[string]api.HealthState{},

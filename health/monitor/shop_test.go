@@ -128,7 +128,7 @@ type shop struct {
 
 func inShop(t *testing.T, name string, do func(s *shop)) {
 	t.Run(name, func(t *testing.T) {
-		testkit.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s := &shop{t: t, near: &app{id: "near", behavior: status(200)}, far: &app{id: "far", behavior: status(200)}, clients: new(outcome.Apps)}
 			t.Cleanup(s.running.Wait)
 			s.start(&mesh.Snapshot{

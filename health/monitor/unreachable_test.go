@@ -11,7 +11,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/gossip/poplist"
 	"github.com/edgeproxy/edgeproxy/health/monitor"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
@@ -24,7 +23,7 @@ func (noPOPs) POPs() *poplist.List { return new(poplist.List) }
 // TestNewProcessGivesPOPsTimeToAnswer: the POP live answers after a second. The POP dead was silent before the upgrade,
 // and the POP dying and the region ap have been since.
 func TestNewProcessGivesPOPsTimeToAnswer(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var backends []mesh.Backend
 		add := func(id, way string, checks mesh.CheckPolicy) {
 			backends = append(backends, mesh.Backend{ID: id, App: id, At: way, Through: way, Healthy: true, Checks: checks})

@@ -8,9 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 )
 
 const token, zoneList = "cfat_0123456789", `{"result":[{"id":"z","name":"example.com"}]}`
@@ -113,7 +112,7 @@ func TestCloudflareChangeThatAnotherPOPHasMadeSucceeds(t *testing.T) {
 }
 
 func TestCloudflareSearchThatHangsEndsTheCall(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		api, began := withZone(func(r *http.Request) (*http.Response, error) {
 			<-r.Context().Done()
 			return nil, r.Context().Err()

@@ -4,14 +4,12 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 )
 
 // TestTogether checks that tickers that were made at different moments tick at the same ones,
 // each at its own interval, until they are stopped.
 func TestTogether(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		first := NewTicker(250 * time.Millisecond)
 		time.Sleep(90 * time.Millisecond)
 		second := NewTicker(250 * time.Millisecond)
@@ -61,7 +59,7 @@ func TestUntil(t *testing.T) {
 // TestIdle checks that an idle process ticks once a second, and that KeepActive ends that at once.
 func TestIdle(t *testing.T) {
 	defer lastActive.Store(lastActive.Load())
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		lastActive.Store(int64(time.Since(start) - time.Hour))
 		often, seldom := NewTicker(250*time.Millisecond), NewTicker(3*time.Second)
 		defer often.Stop()

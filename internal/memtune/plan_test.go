@@ -5,9 +5,8 @@ import (
 	"runtime/debug"
 	"testing"
 	"testing/fstest"
+	"testing/synctest"
 	"time"
-
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 )
 
 func TestLowestLimitCounts(t *testing.T) {
@@ -80,7 +79,7 @@ func TestShortageIsMeasuredAgain(t *testing.T) {
 }
 
 func TestBurstEndsThePlanEarly(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for open, want := range map[int64]time.Duration{100: time.Second, 1500: 0, 9000: time.Second} {
 			p, begin := newPlan(512<<20, 0, load{}), time.Now()
 			p.expiry = time.NewTimer(time.Second)

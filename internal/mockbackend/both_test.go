@@ -8,14 +8,13 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 )
 
 // withBoth runs answer with the client's end of a connection to a Both, in virtual time.
 func withBoth(t *testing.T, answer func(t *testing.T, c net.Conn, r *bufio.Reader)) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b, err := NewBoth(Config{ID: "eu-node-1", Region: "eu"})
 		if err != nil {
 			t.Fatal(err)

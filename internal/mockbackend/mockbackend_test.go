@@ -12,6 +12,7 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/testkit"
@@ -276,7 +277,7 @@ func TestTCPAcceptErrors(t *testing.T) {
 		{"listener broken", io.ErrUnexpectedEOF, true},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			testkit.InVirtualTime(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				ln := &failingListener{errs: make(chan error, 1), closed: make(chan struct{})}
 				ln.errs <- tc.err
 				ctx, cancel := context.WithCancel(t.Context())

@@ -1,5 +1,5 @@
-// Package testkit has the aids that the tests of several packages share: certificates, loopback addresses, connections
-// and temporary files in memory, and virtual time. The product does not import it.
+// Package testkit has the aids that the tests of several packages share: certificates, loopback addresses, and connections
+// and temporary files in memory. The product does not import it.
 //
 // Aids that know the mesh are beside their subject, in mesh/meshtest and crdt/crdttest.
 package testkit

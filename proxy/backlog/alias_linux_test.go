@@ -6,9 +6,9 @@ import (
 	"net"
 	"os"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -52,7 +52,7 @@ func TestNamesOfOneListenerShareAGate(t *testing.T) {
 		{dir + "/missing"},
 		{dir + "/missing too"},
 	}
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var gates Gates
 		seen := map[*Gate]bool{}
 		for i, names := range listeners {
@@ -71,7 +71,7 @@ func TestGatesFollowRestartsAndLinks(t *testing.T) {
 	listen(t, "unix", blue)
 	listen(t, "unix", green)
 	must(t, os.Symlink(blue, link))
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var gates Gates
 		expectShared := func(when, with, notWith string) {
 			gateAfterLook(&gates, link) // if its gate was the primary, the aliases learn of a change from this look
@@ -103,7 +103,7 @@ func TestGatesFollowRestartsAndLinks(t *testing.T) {
 func TestOverloadShowsAtAllNamesOfAListener(t *testing.T) {
 	socket := listen(t, "unix", t.TempDir()+"/s").String()
 	must(t, os.Symlink(socket, socket+"2"))
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var gates Gates
 		backends := []*mesh.Backend{phpAt(socket), phpAt(socket + "2")}
 		gateAfterLook(&gates, socket)
@@ -131,7 +131,7 @@ func TestOverloadShowsAtAllNamesOfAListener(t *testing.T) {
 
 func TestPrunedGateDoesNotBecomePrimary(t *testing.T) {
 	socket := listen(t, "unix", t.TempDir()+"/s").String()
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var gates Gates
 		pruned := gateAfterLook(&gates, socket)
 		turn, err := pruned.Enter(t.Context(), nil)

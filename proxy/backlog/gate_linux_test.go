@@ -6,9 +6,9 @@ import (
 	"net"
 	"net/netip"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -47,7 +47,7 @@ func TestKernelTellsTheLengthOfAPortsQueue(t *testing.T) {
 
 func TestGateHoldsRequestsUntilItIsTurnedOff(t *testing.T) {
 	path := listen(t, "unix", t.TempDir()+"/s").String()
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var gates Gates
 		b := &mesh.Backend{App: "web", Files: "/srv", PHP: "unix:" + path}
 		send := func(ctx context.Context, requests int) {
@@ -90,7 +90,7 @@ func TestGateHoldsRequestsUntilItIsTurnedOff(t *testing.T) {
 
 func TestDialsThatEndOutOfOrderAreNoOtherProxy(t *testing.T) {
 	path := listen(t, "unix", t.TempDir()+"/s").String()
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var gates Gates
 		gate := gates.Of(&mesh.Backend{Files: "/srv", PHP: "unix:" + path})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)

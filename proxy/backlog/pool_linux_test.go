@@ -3,9 +3,8 @@ package backlog
 import (
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 )
 
 // queuedApp is a listener that accepts when a test says so, and its gate.
@@ -21,7 +20,7 @@ func withQueuedApp(t *testing.T, test func(*testing.T, *queuedApp)) {
 	ln, err := net.Listen("unix", t.TempDir()+"/s")
 	must(t, err)
 	defer ln.Close()
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a := &queuedApp{Gate: new(Gates).Of(phpAt(ln.Addr().String())), t: t, ln: ln}
 		for range 3 {
 			a.dial()

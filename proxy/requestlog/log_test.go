@@ -14,9 +14,9 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/requestlog"
@@ -85,7 +85,7 @@ func expectTotal(t *testing.T, l *requestlog.Log, parameters string, want int64)
 }
 
 func TestFilters(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := start(t, newPath(t), threeDays).Log
 		id := add(l, requestlog.Request{Status: 502, Host: "WWW.example.com:443", Path: "/api/caf\xc3\xa9", Client: netip.MustParseAddr("203.0.113.7"),
 			App: "api", Site: "web", Backend: "b", GivenUp: []requestlog.Try{{Backend: "a"}}})
@@ -168,7 +168,7 @@ func TestPercentilesAreThoseOfAllRequests(t *testing.T) {
 }
 
 func TestSumsSayWhatTheRingCovers(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := start(t, newPath(t), threeDays).Log
 		failure := add(l, requestlog.Request{Status: 502})
 		for range 100 {
@@ -205,7 +205,7 @@ func TestFloodDisplacesOnlyItself(t *testing.T) {
 
 // checkFlood sends 90,000 equal failures, which vary changes, and checks that a few others are kept.
 func checkFlood(t *testing.T, vary func(r *requestlog.Request, i int)) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		path := newPath(t)
 		p := start(t, path, threeDays)
 		flood := requestlog.Request{Status: 502, Cause: "the app sent no valid response", Client: netip.MustParseAddr("192.0.2.1"), Path: "/"}
@@ -234,7 +234,7 @@ func checkFlood(t *testing.T, vary func(r *requestlog.Request, i int)) {
 }
 
 func TestOldAndNewProcessShareTheFile(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		path := newPath(t)
 		old := start(t, path, time.Minute)
 		time.Sleep(time.Second)
@@ -265,7 +265,7 @@ func TestDamageCostsOnlyItsRecord(t *testing.T) {
 }
 
 func TestExpiryAndTheSettingRemoveRequests(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		path := newPath(t)
 		p := start(t, path, threeDays)
 		expect := func(want ...string) {
@@ -295,7 +295,7 @@ func TestExpiryAndTheSettingRemoveRequests(t *testing.T) {
 }
 
 func TestFaultyDiskLosesNothing(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dir := filepath.Join(t.TempDir(), "missing")
 		p := start(t, dir+"/requests", threeDays)
 		add(p.Log, requestlog.Request{Status: 502})

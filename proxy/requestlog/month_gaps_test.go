@@ -4,14 +4,13 @@ import (
 	"context"
 	"os"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 )
 
 func TestOnlyALongPauseIsDowntime(t *testing.T) {
 	dir := t.TempDir()
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		runAfter := func(pause time.Duration) []PastWarning {
 			time.Sleep(pause)
 			ctx, stop := context.WithTimeout(t.Context(), 170*time.Second)

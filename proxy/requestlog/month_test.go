@@ -14,7 +14,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"github.com/edgeproxy/edgeproxy/proxy/requestlog"
 )
@@ -45,7 +44,7 @@ func expectSums(t *testing.T, parameters, want string, pops ...*requestlog.Log) 
 var visit = requestlog.Request{Status: 200, Country: "BR", BytesOut: 100, Cache: "hit", Path: "/private", Client: netip.MustParseAddr("65.66.67.68")}
 
 func TestCountsAreExactThroughAnUpgradeAndCompactions(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		path := newPath(t)
 		old, next := startMonth(t, path), startMonth(t, path)
 		for range 30 {
@@ -73,7 +72,7 @@ func TestCountsAreExactThroughAnUpgradeAndCompactions(t *testing.T) {
 }
 
 func TestCountsWaitForTheDiskAndSurviveDamage(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "late", "traffic")
 		p := startMonth(t, path)
 		for range 10 {
@@ -119,7 +118,7 @@ func TestHungDiskHoldsUpNeitherRequestsNorSearches(t *testing.T) {
 
 func TestClockThatJumpsAheadErasesNothing(t *testing.T) {
 	path := newPath(t)
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for range 2 {
 			p := startMonth(t, path)
 			time.Sleep(10 * time.Minute) // so that the next save compacts
@@ -129,11 +128,11 @@ func TestClockThatJumpsAheadErasesNothing(t *testing.T) {
 			time.Sleep(1000 * 24 * time.Hour)
 		}
 	})
-	testkit.InVirtualTime(t, func(t *testing.T) { expectTotal(t, startMonth(t, path).Log, "app=web&by=day", 1) })
+	synctest.Test(t, func(t *testing.T) { expectTotal(t, startMonth(t, path).Log, "app=web&by=day", 1) })
 }
 
 func TestOneOutageIsOneWarning(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		start, a, b := time.Now(), startMonth(t, newPath(t)), startMonth(t, newPath(t))
 		warning := func(severity, subject, state string, from, to time.Duration) requestlog.PastWarning {
 			return requestlog.PastWarning{Severity: severity, Subject: subject, State: state, Began: start.Add(from * time.Minute), LastSeen: start.Add(to * time.Minute)}

@@ -6,10 +6,10 @@ import (
 	"net"
 	"net/netip"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/config"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/wg/device"
 	"github.com/rs/zerolog"
 )
@@ -70,7 +70,7 @@ func TestStreamsOutlastChangesOfOtherAddresses(t *testing.T) {
 
 // TestDialWaitsForANewPeer: "pop expel" calls each member once, also one that the overlay has not seen yet.
 func TestDialWaitsForANewPeer(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		o := &Overlay{}
 		time.AfterFunc(interval/2, func() { o.streamAddrs.Store(&map[string]string{"192.0.2.1:4001": "10.50.0.1:4001"}) })
 		if target, err := o.awaitStreamAddr(t.Context(), "192.0.2.1:4001"); target != "10.50.0.1:4001" {

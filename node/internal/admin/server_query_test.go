@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 )
 
 // fixedQueries returns the same rows for every query.
@@ -40,7 +39,7 @@ func (p pipeListener) Addr() net.Addr { return &net.TCPAddr{IP: net.IPv4(127, 0,
 
 // A query counts as running until the client has read the response, or until queryWriteTimeout.
 func TestUnreadQueries(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		rows := `[["` + strings.Repeat("<", 1<<20) + `"]]`
 		s := newTestServer(ServerConfig{Token: "secret", Query: fixedQueries(rows).Query}, &fakePOP{})
 		ln := make(pipeListener)

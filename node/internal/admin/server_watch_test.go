@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/events"
 )
@@ -47,7 +46,7 @@ func warn(feed *events.Feed, apps ...string) {
 // Without changes a stream contains heartbeats. Each write has a deadline of its own. When the
 // server stops, the stream ends with an event.
 func TestWatchHeartbeat(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newTestServer(ServerConfig{}, nil)
 		w := &deadlineRecorder{ResponseRecorder: httptest.NewRecorder()}
 		r := httptest.NewRequest("GET", "/api/v1/watch?kind=backend,warning&kind=member&app=shop&from=now", nil)

@@ -10,7 +10,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/geo/steering"
 	"github.com/edgeproxy/edgeproxy/gossip/poplist"
 	"github.com/edgeproxy/edgeproxy/gossip/poptags"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/node/internal/anycast"
 	"github.com/rs/zerolog"
 )
@@ -37,7 +36,7 @@ func (p *fakePOP) SetAnycastTag(tag string)       { p.tag = tag }
 
 // TestRun follows a POP that cannot serve for a while, and says so to the others.
 func TestRun(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := &fakePOP{}
 		p.serves.Store(true)
 		p.peers.Store(&poplist.List{})
@@ -48,8 +47,7 @@ func TestRun(t *testing.T) {
 		go a.Run(ctx)
 		want := func(when string, after time.Duration, announced bool, tag string) {
 			t.Helper()
-			time.Sleep(after)
-			synctest.Wait()
+			synctest.Sleep(after)
 			if a.Announced() != announced || p.announced != announced || p.tag != tag {
 				t.Errorf("%s: announced %t, %t, tag %q; want %t, %q", when, a.Announced(), p.announced, p.tag, announced, tag)
 			}
@@ -87,7 +85,7 @@ func TestCutOffPOPWithdrawsWhileItServesNoApp(t *testing.T) {
 		"the other is in maintenance": {poplist.List{Peers: []poplist.POP{{Name: "sa-1", Tags: on}}}, true},
 		"the other has no address":    {poplist.List{Peers: []poplist.POP{{Name: "home"}}}, true},
 	} {
-		testkit.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			p := &fakePOP{}
 			p.peers.Store(&c.pops)
 			a := anycast.NewAnnouncer(anycast.Config{Self: "us-1", Now: time.Now}, p, p, p, zerolog.Nop())

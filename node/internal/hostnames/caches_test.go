@@ -6,8 +6,8 @@ import (
 	"net"
 	"net/netip"
 	"testing"
+	"testing/synctest"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/miekg/dns"
 	"github.com/rs/zerolog"
@@ -66,7 +66,7 @@ func TestLookupIsRepeatedForAMissingReplicaWithSessions(t *testing.T) {
 		"affinity key":           {mesh.Service{App: "db", AffinityKey: "address"}, fresh, "127.0.0.4", "", false, both, 4},
 		"cookie of a blue-green": {sender, fresh, "127.0.0.4", "", false, both, 4},
 	} {
-		testkit.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var z zone
 			z.records.Store(&c.records)
 			z.stale.Store(&stale)

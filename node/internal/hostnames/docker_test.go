@@ -8,9 +8,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/rs/zerolog"
 )
 
@@ -50,7 +50,7 @@ func TestDeadReplicaEndsWhileLookupsFailOnlyInDocker(t *testing.T) {
 
 func TestReplicaThatDiesDuringASlowLookupEnds(t *testing.T) {
 	lookUpOutsideBubble(t)
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		start := time.Now()
 		r := New(Config{
 			Dial: func(ctx context.Context, _, _ string) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() },

@@ -13,7 +13,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/miekg/dns"
@@ -172,7 +171,7 @@ func TestBackendTakesTheAddressThatPasses(t *testing.T) {
 }
 
 func TestFailureHurriesTheLookup(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int64
 		r := New(Config{File: filepath.Join(t.TempDir(), "hosts"), Refusal: func(netip.Addr) string { return "" }, Dial: func(context.Context, string, string) (net.Conn, error) {
 			asked.Store(time.Now().UnixNano())
@@ -221,7 +220,7 @@ func TestBackendLeavesItsAddressOnlyAfterFall(t *testing.T) {
 }
 
 func TestBackendsOfANameAreCheckedTogether(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := New(Config{Passes: func(context.Context, *mesh.Backend) bool { time.Sleep(time.Second); return false }}, zerolog.Nop())
 		r.wanted = map[string][]mesh.Backend{name: slices.Repeat([]mesh.Backend{{Healthy: true}}, 20)}
 		began := time.Now()

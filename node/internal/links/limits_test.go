@@ -2,10 +2,10 @@ package links
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip/poplist"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -53,7 +53,7 @@ func TestClientWaitsForAClosingConnection(t *testing.T) {
 		{"in the older process", true, 250 * time.Millisecond, time.Second, true},
 		{"short connect timeout", true, 250 * time.Millisecond, 200 * time.Millisecond, false},
 	} {
-		testkit.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			links := withOneSlot(false)
 			count := links.router.Slots.Get("ours").LinkSlots()
 			if c.isInherited {
@@ -70,7 +70,7 @@ func TestClientWaitsForAClosingConnection(t *testing.T) {
 }
 
 func TestClientWaitsForTheLastCountsOfTheOlderProcess(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		links := withOneSlot(false)
 		links.router.Slots.SetOlderAdmits(true)
 		time.AfterFunc(100*time.Millisecond, func() {

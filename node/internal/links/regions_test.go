@@ -9,12 +9,12 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/geo/steering"
 	"github.com/edgeproxy/edgeproxy/gossip/poplist"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/links/mux"
 	"github.com/edgeproxy/edgeproxy/proxy/dialer"
@@ -113,7 +113,7 @@ func TestTimeOfASilentCarrier(t *testing.T) {
 		{"second POP has none", false, nil, "2s, timeout true, next eu2"},
 		{"early data", true, func(context.Context, io.Writer) {}, "2s, timeout true, next eu2"},
 	} {
-		testkit.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			defer time.Sleep(time.Minute) // until the dial of eu1 ends
 			m := &silentFirst{listedPOPs{list: *listOf("eu1 eu2")}, mux.New(mux.Config{}, zerolog.Nop())}
 			defer m.eu2.Close()
@@ -136,7 +136,7 @@ func TestTimeOfASilentCarrier(t *testing.T) {
 }
 
 func TestPingReplacesASilentCarrier(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		defer time.Sleep(time.Minute) // until the dial of eu1 ends
 		m := &silentFirst{listedPOPs{list: *listOf("eu1 eu2")}, mux.New(mux.Config{}, zerolog.Nop())}
 		defer m.eu2.Close()
@@ -205,7 +205,7 @@ func (m joiningMesh) POPs() *poplist.List {
 }
 
 func TestOnlyANewProcessWaitsForACarrier(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		links := New(Config{}, joiningMesh{foundAt: began.Add(200 * time.Millisecond)}, nil, nil, zerolog.Nop())
 		defer links.Close()

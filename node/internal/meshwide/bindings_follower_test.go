@@ -2,15 +2,15 @@ package meshwide_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 func TestStreamFollowsItsKeyToABackendThatConnectsSlowly(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 2*time.Second) // so a connect to another region takes 4 s
 		defer w.stop()
 		time.Sleep(healingTime)

@@ -3,16 +3,16 @@ package meshwide_test
 import (
 	"os"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/node/internal/meshwide"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 func TestForwardingStopsSoonIfNoProcessReads(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		bindings := route.NewAffinity(time.Hour, 0)
 		p := &process{world: &world{}, name: "eu1", router: route.NewRouter(bindings)}
 		p.loadRows()

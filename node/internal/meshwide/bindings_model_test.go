@@ -7,9 +7,9 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/node/internal/meshwide"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
@@ -36,7 +36,7 @@ const (
 func TestKeyHistories(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+*seedCount; seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			testkit.InVirtualTime(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				random := rand.New(rand.NewPCG(seed, 0))
 				h := history{newWorld(t, time.Duration(20+random.IntN(130))*time.Millisecond), random}
 				defer h.stop()

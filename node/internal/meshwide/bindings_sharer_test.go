@@ -7,12 +7,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/gossip/poplist"
 	"github.com/edgeproxy/edgeproxy/gossip/protocol"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/meshwide"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -129,7 +129,7 @@ func room(n int) affinity.Key {
 }
 
 func TestNewPOPHasTheTableBeforeItIsReady(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, "address", 16)
 		first := n.start("eu1")
 		if first.AwaitsTable() {
@@ -160,7 +160,7 @@ func (p *pop) awaitTable(t *testing.T) {
 }
 
 func TestPOPsThatStartTogetherDoNotWaitForEachOther(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, "address", 16)
 		for _, p := range []*pop{n.start("eu1"), n.start("eu2"), n.start("us1"), n.start("us2")} {
 			p.awaitTable(t)
@@ -169,7 +169,7 @@ func TestPOPsThatStartTogetherDoNotWaitForEachOther(t *testing.T) {
 }
 
 func TestPOPsAgreeAtOnceAndAfterAPartition(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, "address", 16)
 		eu, us := n.start("eu1"), n.start("us1")
 		time.Sleep(time.Minute)
@@ -204,7 +204,7 @@ func startSettledPair(t *testing.T) (eu, us *pop) {
 }
 
 func TestKeysArriveIfADetourReplacesTheStream(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		eu, us := startSettledPair(t)
 		us.change(func() { us.losesAll = true })
 		eu.table.Bind(room(0), "", "web-1", time.Now())
@@ -217,7 +217,7 @@ func TestKeysArriveIfADetourReplacesTheStream(t *testing.T) {
 }
 
 func TestPOPThatOnlySeemsDeadGetsKeys(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		eu, us := startSettledPair(t)
 		us.change(func() { us.seemsDead = true })
 		eu.table.Bind(room(0), "", "web-1", time.Now())
@@ -228,7 +228,7 @@ func TestPOPThatOnlySeemsDeadGetsKeys(t *testing.T) {
 }
 
 func TestUpgradedPOPDoesNotWaitForATable(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, inherited := newNetwork(t, "address", 16), newTable()
 		n.start("eu1").setStreams(time.Time{})
 		inherited.Bind(room(0), "", "web-1", time.Now())
@@ -239,7 +239,7 @@ func TestUpgradedPOPDoesNotWaitForATable(t *testing.T) {
 }
 
 func TestKeysAreFloodedInALargeMesh(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, "address", 2)
 		for i := range 8 {
 			n.start(fmt.Sprint("eu", i)).AwaitsTable()
@@ -278,7 +278,7 @@ func TestKeysAreFloodedInALargeMesh(t *testing.T) {
 }
 
 func TestKeysStayInTheirRegionInALargeMeshWithOlderPOPs(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, "address", 2)
 		n.protocol = protocol.Oldest
 		eu1, eu2, us1, us2, _ := n.start("eu1"), n.start("eu2"), n.start("us1"), n.start("us2"), n.start("us3")
@@ -291,7 +291,7 @@ func TestKeysStayInTheirRegionInALargeMeshWithOlderPOPs(t *testing.T) {
 }
 
 func TestNothingIsSentWithoutTheOption(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, "", 16)
 		n.start("eu1")
 		if second := n.start("us1"); second.AwaitsTable() {

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/meshwide"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -76,7 +76,7 @@ func startPOPs(t *testing.T, backend string) (us, eu *escrowPOP) {
 }
 
 func TestReplicaThatAPOPLacksIsAFault(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		us, eu := startPOPs(t, "web@10.0.0.1")
 		us.useBackend("web@10.0.0.2")
 		for i, step := range []struct {
@@ -95,7 +95,7 @@ func TestReplicaThatAPOPLacksIsAFault(t *testing.T) {
 // TestWait: a client gets a right, whichever POP grants it, and the POPs together have no more rights
 // than the limit. Without a free right the client waits until its context ends.
 func TestWait(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		us, eu := startPOPs(t, "web")
 		waiting, stop := context.WithTimeout(ctx, time.Minute)

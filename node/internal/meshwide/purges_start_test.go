@@ -3,12 +3,12 @@ package meshwide
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/gossip/poplist"
 	"github.com/edgeproxy/edgeproxy/gossip/questions"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/rs/zerolog"
 )
@@ -29,7 +29,7 @@ func TestDropsInTheFirstMinute(t *testing.T) {
 		"taken for stopped":    {pops: fixedPOPs{Missing: eu, Notified: eu}, drops: 5},
 		"only cut off":         {pops: fixedPOPs{Missing: eu}},
 	} {
-		testkit.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var got dropLog
 			snapshot := func() *mesh.Snapshot { return &mesh.Snapshot{Services: []mesh.Service{{App: "web", Cache: true}}} }
 			p := NewPurges(PurgesConfig{Peers: &c.pops, Snapshot: snapshot, Now: time.Now, Drop: got.Drop}, questions.New(nil), zerolog.Nop())

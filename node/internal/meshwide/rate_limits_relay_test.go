@@ -6,11 +6,11 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip/poplist"
 	"github.com/edgeproxy/edgeproxy/internal/loops"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/httproute"
 	"github.com/edgeproxy/edgeproxy/node/internal/meshwide"
@@ -95,7 +95,7 @@ func TestBanAndLiftAreRelayed(t *testing.T) {
 		silent, want int
 	}{"large mesh": {true, -1, ringSize}, "around a silent POP": {true, 2, ringSize}, "not in a small mesh": {false, -1, 3}} {
 		t.Run(name, func(t *testing.T) {
-			testkit.InVirtualTime(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				time.Sleep(loops.UntilTick(10 * time.Second)) // so that no POP repeats its bans during the test
 				r := newRing(t, &mesh.Snapshot{Services: []mesh.Service{{App: "web", Routes: list}}}, c.isLarge, c.silent)
 				for range 2 {

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip/poplist"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/httproute"
 	"github.com/edgeproxy/edgeproxy/node/internal/meshwide"
@@ -47,7 +47,7 @@ func (p *peers) expect(t *testing.T, during time.Duration, want ...string) {
 }
 
 func TestNewsGoToAllAndRepetitionsToTwo(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		others := &peers{paths: map[string]poplist.Path{}, to: map[string]bool{}}
 		for _, name := range []string{"a", "b", "d", "far", "z"} {
 			p := poplist.POP{Name: name, Alive: true}

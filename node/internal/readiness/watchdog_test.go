@@ -5,10 +5,10 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/loops"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/node/internal/readiness"
 	"github.com/rs/zerolog"
 )
@@ -46,7 +46,7 @@ func TestOnlyAHungDiskPreventsARestart(t *testing.T) {
 		"disk that crawls":         {&stuckPOP{writeTime: 15 * time.Second}, true, false},
 		"hung disk and no accept":  {&stuckPOP{writeTime: time.Hour, accept: 1}, false, false},
 	} {
-		testkit.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 			defer cancel()
 			time.AfterFunc(time.Minute, func() { c.pop.notified.Store(false) })

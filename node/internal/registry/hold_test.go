@@ -4,16 +4,16 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 )
 
 func TestHoldLastsUntilItIsStored(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		snap := &mesh.Snapshot{Self: mesh.POP{Node: "us"}}
 		meshtest.AddBackends(&snap.Backends, mesh.Backend{ID: "web", At: "us", Registration: &mesh.Registration{TTL: time.Minute}})
 		var hold Hold

@@ -3,12 +3,12 @@ package replication
 import (
 	"net/netip"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/health/monitor"
 	"github.com/edgeproxy/edgeproxy/internal/loops"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/rs/zerolog"
@@ -41,7 +41,7 @@ func (sizedPeers) publishLoad(gossip.Load) {}
 
 func TestIdlePOPKeepsASpareRightOnlyInASmallMesh(t *testing.T) {
 	for peers, want := range map[sizedPeers]int64{{isLarge: false}: 1, {isLarge: true}: 0} {
-		testkit.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			l := newIdleLoad()
 			l.router.Strict()
 			db := mesh.Backend{ID: "db", Region: "eu", Addr: netip.MustParseAddrPort("192.0.2.1:5432"), Healthy: true, HardLimit: 30}
@@ -56,7 +56,7 @@ func TestIdlePOPKeepsASpareRightOnlyInASmallMesh(t *testing.T) {
 }
 
 func TestReportsGoOnAfterAStall(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		router, peers := route.NewRouter(route.NewAffinity(time.Minute, 1)), stallingPeers{make(chan gossip.Load), t.Context().Done()}
 		go NewLoad("eu", 1, router, monitor.New(monitor.Config{}, router, nil, nil, zerolog.Nop())).run(t.Context(), peers)
 		time.Sleep(20 * time.Second)
@@ -69,7 +69,7 @@ func TestReportsGoOnAfterAStall(t *testing.T) {
 }
 
 func TestReportsWithoutNewsComeOnceASecond(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		router, peers := route.NewRouter(route.NewAffinity(time.Minute, 1)), stallingPeers{make(chan gossip.Load), t.Context().Done()}
 		go NewLoad("eu", 1, router, monitor.New(monitor.Config{}, router, nil, nil, zerolog.Nop())).run(t.Context(), peers)
 		untilReport := func() time.Duration {

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/rs/zerolog"
 )
@@ -24,7 +24,7 @@ func (syncInParts) LacksGuards(context.Context) bool { return false }
 
 func TestCatchUpWaitsOnlyForAShortSync(t *testing.T) {
 	for length, want := range map[time.Duration]error{time.Second: nil, time.Minute: errPartial} {
-		testkit.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			store, err := sqlite.Open(t.Context(), filepath.Join(t.TempDir(), "routing.db"))
 			if err != nil {
 				t.Fatal(err)

@@ -5,10 +5,10 @@ import (
 	"database/sql"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/rs/zerolog"
 )
@@ -35,7 +35,7 @@ func TestPollYieldsToAnotherProgram(t *testing.T) {
 		"steady writer":   {{0, insert, false}, {400 * ms, insert, false}, {400 * ms, insert, false}, {200 * ms, insert, true}, {400 * ms, insert, true}, {501 * ms, insert, false}},
 		"API":             {{0, insert, false}, {0, byAPI, true}, {time.Minute, insert, false}},
 	} {
-		testkit.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			store, err := sqlite.Open(t.Context(), filepath.Join(t.TempDir(), "routing.db"))
 			if err != nil {
 				t.Fatal(err)

@@ -5,9 +5,9 @@ import (
 	"net/netip"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/admission"
 	"golang.org/x/crypto/bcrypt"
 )
@@ -26,7 +26,7 @@ func withSite(t *testing.T, test func(site)) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	testkit.InVirtualTime(t, func(t *testing.T) { test(site{admission.NewPasswordChecker(), t, string(hash)}) })
+	synctest.Test(t, func(t *testing.T) { test(site{admission.NewPasswordChecker(), t, string(hash)}) })
 }
 
 func (s site) login(client, name, password string) *admission.Login {

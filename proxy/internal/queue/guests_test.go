@@ -3,9 +3,9 @@ package queue_test
 import (
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
@@ -78,7 +78,7 @@ func TestPoolServesARegionWithoutBackendsAsGuests(t *testing.T) {
 
 // By the mean times, the far worker is free first. But this time it is the near one.
 func TestGuestReturnsToAWorkerThatHasBecomeIdle(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := threeRegions(far, job, 0, 1, 1)
 		p.pops, p.backends, p.workers, p.isRegional, p.queueTimeout = 2, 2, 1, true, time.Hour
 		m := p.start(t, &poolResult{})
@@ -97,7 +97,7 @@ func TestGuestReturnsToAWorkerThatHasBecomeIdle(t *testing.T) {
 // Each guest returns many times before it gets a slot, and must not lose it by that.
 func TestBatchOfLongJobsKeepsAllRegionsBusy(t *testing.T) {
 	needs.Slow(t)
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const jobs, work = 18, 10 * time.Second
 		p := threeRegions(far, job, 0, 1, 1, 1)
 		p.workers, p.isRegional, p.queueTimeout = 1, true, time.Hour

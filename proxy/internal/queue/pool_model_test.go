@@ -10,10 +10,10 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/queue"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
@@ -80,7 +80,7 @@ func (r poolResult) String() string {
 // measure plays one trace for each seed. A trace does not depend on the number of POPs.
 func (p pool) measure(t *testing.T, seeds uint64) (result poolResult) {
 	for seed := range seeds {
-		testkit.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			m := p.start(t, &result)
 			began := time.Now()
 			m.play(t.Context(), seed)

@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/queue"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
@@ -23,7 +22,7 @@ type pop struct {
 }
 
 func withPOP(t *testing.T, test func(*testing.T, *pop)) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := &pop{router: route.NewRouter(route.NewAffinity(time.Hour, 0))}
 		p.Finder = search.NewFinder(p.router)
 		p.sendShopTo("web")

@@ -4,9 +4,9 @@ import (
 	"context"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
@@ -92,7 +92,7 @@ func TestPoolSendsJobsToFarRegionsAsIfTheyWereNear(t *testing.T) {
 }
 
 func TestRegionWithoutBackendsIsServedBesideFloodedOnes(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := threeRegions(far, page, 0, 1, 1, 0)
 		p.backends = 2
 		m := p.start(t, &poolResult{})

@@ -11,7 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
 )
 
@@ -69,7 +68,7 @@ func openStreams(t *testing.T, protocols *http.Protocols) map[string]stream {
 // Go does not promise that an empty read waits. If it no longer did, idle streams would silently hold their buffers again.
 func TestAwaitWaitsInTheBodiesOfNetHTTP(t *testing.T) {
 	for version, enable := range map[string]func(*http.Protocols, bool){"1.1": (*http.Protocols).SetHTTP1, "2": (*http.Protocols).SetUnencryptedHTTP2} {
-		testkit.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			protocols := new(http.Protocols)
 			enable(protocols, true)
 			for name, s := range openStreams(t, protocols) {

@@ -14,7 +14,6 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
 	"pgregory.net/rapid"
 )
@@ -121,7 +120,7 @@ func TestPipePassesAllBytesWhateverTheLimits(t *testing.T) {
 
 // TestFullPipeMovesAtItsReadersPace: a server would end an answer that nothing reads until the pipe is empty.
 func TestFullPipeMovesAtItsReadersPace(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		pipe := spool.NewPipe(spool.NewStore(t.TempDir(), small, newDescriptors(1)).NewBuffer(client))
 		defer pipe.Close()
 		var written atomic.Int64

@@ -5,13 +5,12 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/spool"
 )
 
 // The client of a repeated call waits for the response to the message that the POP holds.
 func TestRepeatedCallDoesNotWaitForItsClient(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		client, _ := io.Pipe()
 		b := &body{x: &inbound{}, from: client, held: spool.NewStore("", spool.DefaultLimits, nil).NewMemoryBuffer(maxReplayed)}
 		b.held.Append([]byte("message"))

@@ -17,7 +17,6 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 	"github.com/edgeproxy/edgeproxy/proxy/access"
@@ -63,7 +62,7 @@ func answerOK(conn net.Conn, r *http.Request) {
 
 // inBubble runs a test with a rig whose service has these settings.
 func inBubble(t *testing.T, service mesh.Service, through string, test func(*rig)) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := &rig{t: t, rested: make(chan struct{}), app: answerOK, affinity: route.NewAffinity(0, 0)}
 		snap := mesh.NewSnapshot(mesh.POP{Node: "eu-1", Region: "eu"}, mesh.Rows{Backends: [][]any{{"a", "web", "eu", "192.0.2.1", int64(80), nil, nil, nil, nil, nil}}}, nil)
 		meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) { all[0].Through = through })

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
@@ -76,7 +76,7 @@ func TestWhichPausesAreSatOut(t *testing.T) {
 		if c.issuing {
 			ca.beginIssuing()
 		}
-		testkit.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
 			answer, err := ca.client.HTTPClient.Post("test://authority", "", strings.NewReader("signed"))
 			if err != nil {

@@ -8,11 +8,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/dnsprovider"
 	"github.com/edgeproxy/edgeproxy/internal/loops"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/mholt/acmez/v3/acme"
@@ -145,7 +145,7 @@ func TestTrialAtAProviderFollowsAFailure(t *testing.T) {
 }
 
 func TestWaitsGrowWithFailuresAndFitTheOrder(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for _, test := range []struct{ failures, batches, seconds int }{{0, 1, 30}, {1, 1, 60}, {2, 1, 120}, {9, 1, 120}, {0, 3, 90}, {2, 3, 240}} {
 			x, began := &order{Manager: &Manager{sleep: loops.Sleep}, row: mesh.Cert{Failures: int64(test.failures)}}, time.Now()
 			x.provider.published = make([]mesh.Challenge, 1)

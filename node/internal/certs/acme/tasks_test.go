@@ -7,9 +7,9 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -42,7 +42,7 @@ func TestOrderPriority(t *testing.T) {
 }
 
 func TestOrdersThatHangLeaveRoom(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		s, now := &taskSet{running: map[string]bool{}}, time.Now()
 		defer s.Wait()

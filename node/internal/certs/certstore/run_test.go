@@ -4,9 +4,8 @@ import (
 	"context"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 )
 
 // Run detects changes within two polls.
@@ -14,7 +13,7 @@ func TestRun(t *testing.T) {
 	dir := t.TempDir()
 	old, next := makeCert(t, certOptions{}, "a.example"), makeCert(t, certOptions{}, "a.example")
 	writePair(t, dir, "a", old)
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := openStore(t, dir)
 		ctx, stop := context.WithCancel(t.Context())
 		done := make(chan error)

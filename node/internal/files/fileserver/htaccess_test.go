@@ -7,9 +7,9 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/node/internal/files/htaccess"
 )
 
@@ -31,7 +31,7 @@ func TestHtaccessIsParsedOnce(t *testing.T) {
 		file, _ := parsed.read(found) // nil after an error
 		return file
 	}
-	testkit.InVirtualTime(t, func(t *testing.T) { // its clock begins before the file's time
+	synctest.Test(t, func(t *testing.T) { // its clock begins before the file's time
 		write("Require all denied")
 		var files [8]*htaccess.File
 		var readers sync.WaitGroup

@@ -9,9 +9,9 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/node/internal/files/fileserver"
 	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
 )
@@ -82,7 +82,7 @@ func TestRoundTripAnswersAsThePort(t *testing.T) {
 	d := site(tree(t, "srv/site/a", "srv/site/docs/index.html"))
 	must(t, os.WriteFile(d.Path+"/empty", nil, 0o644))
 	tag := request(d, "HEAD", "/a").Header().Get("Etag")
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for range 2 { // from the disk, and from memory
 			for _, c := range [][]string{{"/a"}, {"/empty"}, {"/none"}, {"/docs"}, {"/docs/"}, {"/a", "Range", "bytes=4-7"}, {"/a", "Range", "bytes=-3"},
 				{"/a", "Range", "bytes=99-"}, {"/a", "Range", "bytes=4-", "If-Range", `"x"`}, {"/a", "If-None-Match", tag}, {"/a", "If-Match", `"x"`}} {
@@ -98,7 +98,7 @@ func TestRoundTripAnswersAsThePort(t *testing.T) {
 
 func TestFileThatShrinksIsNotComplete(t *testing.T) {
 	d := site(tree(t, "srv/site/a"))
-	testkit.InVirtualTime(t, func(t *testing.T) { // the file is too young to be kept
+	synctest.Test(t, func(t *testing.T) { // the file is too young to be kept
 		res := roundTrip(d, "/a")
 		defer res.Body.Close()
 		must(t, os.Truncate(d.Path+"/a", 2))
@@ -113,7 +113,7 @@ func TestKeptFileFollowsTheDisk(t *testing.T) {
 	d, date := site(top), time.Unix(1, 0)
 	keepDate := func(name string) error { return os.Chtimes(top+"/srv/"+name, date, date) }
 	must(t, errors.Join(keepDate("1/a"), keepDate("1/b"), keepDate("2/a")))
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		settle()
 		expect := func(want string) {
 			t.Helper()
@@ -152,7 +152,7 @@ func TestKeptFileIsCheckedAgain(t *testing.T) {
 		"it becomes private":                  nil,
 	} {
 		top := tree(t, "srv/site -> 1", "srv/1/js/a", "to-js -> @/js", "to-1 -> @/1", "srv/next -> 2", "srv/2/js -> ../1/js")
-		testkit.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			settle()
 			d := site(top)
 			if got := bodyOf(t, roundTrip(d, "/js/a")) + bodyOf(t, roundTrip(d, "/js%2Fa")); got != "srv/1/js/a404 Not Found\n" {
@@ -176,7 +176,7 @@ func TestSlowClientsHoldNoMemoryBeyondTheLimit(t *testing.T) {
 	for i := range 5 {
 		must(t, os.Truncate(fmt.Sprint(d.Path, "/", i), 2_000_000))
 	}
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		settle()
 		open := func(i int, want bool) io.Closer {
 			body := roundTrip(d, fmt.Sprint("/", i)).Body

@@ -7,9 +7,9 @@ import (
 	"net/netip"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"github.com/rs/zerolog"
 )
@@ -117,7 +117,7 @@ func TestOutage(t *testing.T) {
 // TestCloseFullLink checks that Close takes no longer than flushTimeout if the link is full and
 // the peer receives almost nothing.
 func TestCloseFullLink(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		conn, peer := net.Pipe()
 		local := New(Config{Open: func(context.Context, string) (net.Conn, error) { return conn, nil }}, zerolog.Nop())
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)

@@ -6,9 +6,9 @@ import (
 	"io"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/proxy/dialer"
 )
 
@@ -18,7 +18,7 @@ const roundTrip = 100 * time.Millisecond
 // own, which close again, and that a small write beside them takes only the delay of the line.
 func TestSmallWritesPassDownloads(t *testing.T) {
 	for _, upload := range []bool{false, true} {
-		testkit.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			l := newLine(t, roundTrip, 200<<10)
 			l.near.KeepOpen([]string{"far"})
 			ends := func() (from, to *stream) {
@@ -52,7 +52,7 @@ func TestSmallWritesPassDownloads(t *testing.T) {
 }
 
 func TestIdleStreamsReturnTheirWindows(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := newLine(t, roundTrip, 100<<20)
 		near, far := l.streams(t)
 		for range 2 {
@@ -85,7 +85,7 @@ func TestLinkFromBehindFirewall(t *testing.T) {
 		"stream numbers run out": func(l *line) { setNextID(l.far, lastStreamID-3) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			testkit.InVirtualTime(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				l := newLine(t, roundTrip, 1<<20)
 				l.near.KeepOpen([]string{"far"})
 				time.Sleep(time.Second)
@@ -107,7 +107,7 @@ func TestLinkFromBehindFirewall(t *testing.T) {
 // TestFirstClientWaitsForPeersLink checks the moment after a start at which this side's dial fails, and the
 // link from behind the firewall is on its way.
 func TestFirstClientWaitsForPeersLink(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := newLine(t, roundTrip, 1<<20)
 		l.far.KeepOpen(nil)
 		time.AfterFunc(time.Second, func() { l.near.KeepOpen([]string{"far"}) })
@@ -125,7 +125,7 @@ func setNextID(t *Mux, id uint32) {
 }
 
 func TestClientMovesFromDeadLink(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := newLine(t, roundTrip, 1<<20)
 		open, _ := l.streams(t)
 		l.forget()
@@ -141,7 +141,7 @@ func TestClientMovesFromDeadLink(t *testing.T) {
 }
 
 func TestUnusedLinkCloses(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := newLine(t, roundTrip, 1<<20)
 		reaches(l.near, "far")
 		time.Sleep(idleTimeout + 3*time.Second)
@@ -154,7 +154,7 @@ func TestUnusedLinkCloses(t *testing.T) {
 // TestEarlyDataWaitsWhileItsLinkLives: the link gives no answer, and ends after deadTimeout.
 func TestEarlyDataWaitsWhileItsLinkLives(t *testing.T) {
 	for patience, want := range map[time.Duration]time.Duration{0: 3 * time.Second, 10 * time.Second: 10 * time.Second, time.Hour: deadTimeout} {
-		testkit.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			l := newLine(t, roundTrip, 1<<20)
 			l.streams(t)
 			l.forget()
@@ -172,7 +172,7 @@ func TestEarlyDataWaitsWhileItsLinkLives(t *testing.T) {
 // TestEarlyDataOnDeadLink checks that only data that is safe to repeat goes to a new link.
 func TestEarlyDataOnDeadLink(t *testing.T) {
 	for _, unsafe := range []string{"", "POST"} {
-		testkit.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			l := newLine(t, roundTrip, 1<<20)
 			l.streams(t)
 			l.forget()

@@ -3,13 +3,12 @@ package mux
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 )
 
 func TestPingsFindASilentLinkAndItsSuccessor(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const roundTrip = 100 * time.Millisecond
 		l := newLine(t, roundTrip, 1<<30)
 		near, _ := l.streams(t)

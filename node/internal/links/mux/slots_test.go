@@ -8,9 +8,9 @@ import (
 	"net/netip"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/proxy/dialer"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
@@ -58,7 +58,7 @@ func TestSlotsOfALostLink(t *testing.T) {
 		"replaced, but works": {{false, true, time.Minute, 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			testkit.InVirtualTime(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				l := newLine(t, 20*time.Millisecond, 1<<30)
 				var isStalled atomic.Bool
 				l.near.cfg.Open = func(ctx context.Context, peer string) (net.Conn, error) {

@@ -8,9 +8,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 )
 
 // tappedLine is a line whose POPs have BBR, and which counts the frames of each connection.
@@ -105,7 +104,7 @@ func TestCostOfWarmUp(t *testing.T) {
 		{"without BBR", roundTrip, 100 << 20, false, true, 0, 0},
 		{"not kept warm", roundTrip, 100 << 20, true, false, 0, 0},
 	} {
-		testkit.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			l := newTappedLine(t, test.roundTrip, test.rate, test.hasBBR)
 			for range 60 {
 				if l.near.KeepOpen([]string{"far"}); test.isKept {
@@ -125,7 +124,7 @@ func TestCostOfWarmUp(t *testing.T) {
 }
 
 func TestWarmUpsHaveOneBudget(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := newTappedLine(t, roundTrip, 100<<20, true)
 		l.keepWarm()
 		for range 20 {
@@ -143,7 +142,7 @@ func TestWarmUpsHaveOneBudget(t *testing.T) {
 }
 
 func TestClientsStayOnWarmLink(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := newTappedLine(t, 4*roundTrip, 100<<20, true) // the warm-up outlasts replacedTimeout
 		l.keepWarm()
 		if !reaches(l.near, "far") {
@@ -166,7 +165,7 @@ func TestClientsStayOnWarmLink(t *testing.T) {
 }
 
 func TestClientsLeaveDeadLinkForColdOne(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := newTappedLine(t, roundTrip, 100<<20, true)
 		l.keepWarm()
 		time.Sleep(10 * time.Second)
@@ -181,7 +180,7 @@ func TestClientsLeaveDeadLinkForColdOne(t *testing.T) {
 }
 
 func TestBulkConnectionIsWarmBeforeItsFirstData(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := newTappedLine(t, roundTrip, 4<<20, true)
 		var downloads sync.WaitGroup
 		for range 4 {
@@ -200,7 +199,7 @@ func TestBulkConnectionIsWarmBeforeItsFirstData(t *testing.T) {
 }
 
 func TestFirstWriteAfterPauseFillsPacket(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := newTappedLine(t, roundTrip, 100<<20, true)
 		near, far := l.streams(t)
 		time.Sleep(time.Minute)

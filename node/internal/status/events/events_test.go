@@ -12,7 +12,6 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/loops"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -192,7 +191,7 @@ func BenchmarkSetSnapshot(b *testing.B) {
 }
 
 func TestFollowCalmly(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(loops.UntilTick(maxFollowInterval)) // so that no periodic call is among those counted
 		f, calls := newTestFeed(), make(chan time.Time, 1000)
 		go f.FollowCalmly(t.Context(), func() { calls <- time.Now() })

@@ -6,12 +6,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip/poplist"
 	"github.com/edgeproxy/edgeproxy/gossip/questions"
 	"github.com/edgeproxy/edgeproxy/health/monitor"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/outcome"
@@ -257,7 +257,7 @@ func TestRecordsOfTheProberAreSaved(t *testing.T) {
 }
 
 func TestClientsOfASilentPOPAreRememberedThroughACrash(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		path := t.TempDir() + "/visits"
 		start := func(clients map[string]uint64, known ...string) *Keeper {
 			k := newKeeper(path, known...)

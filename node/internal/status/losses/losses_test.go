@@ -7,12 +7,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/crdt/history"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/losses"
 	"github.com/edgeproxy/edgeproxy/node/internal/upgrade"
@@ -149,7 +149,7 @@ func TestBlame(t *testing.T) {
 		"add add-next wait to-next wait late to-next2":  "us:4",
 		"add service wait crash to-next":                "",
 	} {
-		testkit.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s := scene{router: route.NewRouter(route.NewAffinity(0, 0))}
 			m := losses.New(s.router, refused{}, s.history)
 			for step := range strings.FieldsSeq(script) {
@@ -247,7 +247,7 @@ func (s *scene) play(step string) {
 // TestAnswer: the answer to a change waits for its entry in the history, but not for long.
 func TestAnswer(t *testing.T) {
 	for delay, warned := range map[time.Duration]bool{0: true, 500 * time.Millisecond: true, time.Minute: false} {
-		testkit.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			router, begin := newRouter(), time.Now()
 			m := losses.New(router, refused{}, func(context.Context, time.Duration) ([]history.Change, error) {
 				if time.Since(begin) < delay {
@@ -328,7 +328,7 @@ func TestRequestsOutlastADrainUnlessTheirBackendIsDown(t *testing.T) {
 }
 
 func TestDrainLooksForStreamsUntilTheLastRequestEnds(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		router, shop := newRouter(), mesh.Service{App: "shop", EndConnections: mesh.EndConnections{Drained: true}}
 		router.Update(&mesh.Snapshot{Backends: mesh.NewBackends(backends(1)...), Services: []mesh.Service{shop}}, time.Now())
 		ender := newEnder(router, &server{})

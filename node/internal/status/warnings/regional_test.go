@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 	"github.com/edgeproxy/edgeproxy/node/internal/replication"
 	"github.com/edgeproxy/edgeproxy/proxy"
@@ -105,7 +105,7 @@ func TestWhoIsAdvisedRegionalQueues(t *testing.T) {
 		"h2c":              {func(p *fakePOP) { p.rows.NamedOptions[0][1] = "h2c" }, many, long},
 		"the option is on": {func(p *fakePOP) { p.setOption("services/web/regional_queues", "1") }, many, long},
 	} {
-		testkit.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			us, _ := twoPOPs()
 			if us.addFarApp("http", "1.1"); c.change != nil {
 				c.change(us)
@@ -121,7 +121,7 @@ func TestWhoIsAdvisedRegionalQueues(t *testing.T) {
 }
 
 func TestAdviceOfRegionalQueuesBeginsAndEnds(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		us, _ := twoPOPs()
 		us.addFarApp("http", "1.1")
 		expect := func(when string, requests, windows int, want bool) {

@@ -20,7 +20,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/gossip/poplist"
 	"github.com/edgeproxy/edgeproxy/gossip/protocol"
 	"github.com/edgeproxy/edgeproxy/health/monitor"
-	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/failures"
 	"github.com/edgeproxy/edgeproxy/proxy/outcome"
@@ -140,7 +139,7 @@ func TestEveryKindIsRaisedAtOnePOPAndReadAtAnother(t *testing.T) {
 			continue
 		}
 		t.Run(k.id, func(t *testing.T) {
-			testkit.InVirtualTime(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				us, eu := twoPOPs()
 				causes[k.id](us)
 				us.share()
@@ -184,7 +183,7 @@ func TestKindsAreTheEntriesOfTheManual(t *testing.T) {
 
 func TestOnlyALongStartWarnsAtOtherPOPs(t *testing.T) {
 	for _, overdue := range []bool{false, true} {
-		testkit.InVirtualTime(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			us, eu := twoPOPs()
 			us.state, us.facts.SyncOverdue = "starting", overdue
 			us.list()
@@ -197,7 +196,7 @@ func TestOnlyALongStartWarnsAtOtherPOPs(t *testing.T) {
 }
 
 func TestWarningBeginsAndEndsOnce(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		us, eu := twoPOPs()
 		us.facts.Offset = time.Second
 		began := us.list()[0].Since
@@ -217,7 +216,7 @@ func TestWarningBeginsAndEndsOnce(t *testing.T) {
 }
 
 func TestRepairAlsoEndsTheCopyOfAnotherPOP(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		us, eu := twoPOPs()
 		us.facts.PublicDNS = []api.Warning{{Subject: "zone", Text: "leaves out"}}
 		eu.facts = us.facts
@@ -267,7 +266,7 @@ func TestAdviceOfALaterVersionIsNoWarning(t *testing.T) {
 }
 
 func TestOutageStaysOneWarningWhileItsReasonChanges(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		us, _ := twoPOPs()
 		us.failing = []failures.Failure{{POP: "us", App: "web", Reason: "connect_failed", Failed: 5}}
 		first := us.list()[0]
@@ -294,7 +293,7 @@ func (p *stuckPOP) Facts() Facts {
 }
 
 func TestPollsGoOnSoonAfterAStuckOne(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		us, _ := twoPOPs()
 		us.list()
 		pop := &stuckPOP{fakePOP: us}
@@ -307,7 +306,7 @@ func TestPollsGoOnSoonAfterAStuckOne(t *testing.T) {
 }
 
 func TestReportsAreNotDecodedWithoutAReader(t *testing.T) {
-	testkit.InVirtualTime(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		us, eu := twoPOPs()
 		eu.list()
 		us.facts.Offset, eu.facts.Unsent = time.Second, "the disk is full"
