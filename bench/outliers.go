@@ -93,7 +93,7 @@ func measureOutliers(ctx context.Context, r *rig, ins []*instance) (map[string]o
 		for _, s := range r.cfg.situations() {
 			job := faultJob{situation: s, Seed: uint64(1 + seed), Window: r.cfg.window}
 			for _, in := range ins {
-				trials = append(trials, &faultTrial{processes: processes{target: in.target}, job: job, progress: r.progress})
+				trials = append(trials, &faultTrial{target: in.target, job: job, progress: r.progress})
 			}
 		}
 	}

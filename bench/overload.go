@@ -80,7 +80,7 @@ func measureOverload(ctx context.Context, r *rig, ins []*instance) (map[string]o
 	for _, rush := range rushes {
 		for _, in := range ins {
 			if canRun := rush.pops == 1 || isEdgeproxy(in.name); canRun && r.cfg.hasRow(rush.name) {
-				trials = append(trials, &rushTrial{crowdTrial{processes: processes{target: in.target}, job: rush.job()}, rush.key()})
+				trials = append(trials, &rushTrial{crowdTrial{target: in.target, job: rush.job()}, rush.key()})
 			}
 		}
 	}

@@ -80,7 +80,7 @@ func measureQueue(ctx context.Context, r *rig, in *instance) (outcome, error) {
 		return out, nil
 	}
 	for _, crowd := range crowds {
-		t := &crowdTrial{processes: processes{target: in.target}, job: crowdJob{Visitors: crowd, WorkTime: workTime}}
+		t := &crowdTrial{target: in.target, job: crowdJob{Visitors: crowd, WorkTime: workTime}}
 		if err := runTrials(ctx, r, []trial{t}); err != nil {
 			return out, err
 		}

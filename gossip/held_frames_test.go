@@ -62,7 +62,7 @@ func TestHeldFramesHaveLimits(t *testing.T) {
 		if got := h.add(inboxItem{}, start); got != nil {
 			t.Fatalf("%s: the first frame of a push was not held", name)
 		}
-		next := inboxItem{deltaFrame: deltaFrame{delta: crdt.Delta{Records: make([]crdt.Record, c.records)}}, size: c.bytes}
+		next := inboxItem{delta: crdt.Delta{Records: make([]crdt.Record, c.records)}, size: c.bytes}
 		if got := h.add(next, start.Add(c.after)); len(got) != 2 || got[0].delta.Atomic {
 			t.Errorf("%s: want both frames, to be stored in batches; got %d", name, len(got))
 		}

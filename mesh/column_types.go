@@ -97,7 +97,7 @@ func convert[A, V any](t valueType[A], limits string, parse func(A) (V, error)) 
 }
 
 // anyText is a text, blob or integer in UTF-8. NULL is "".
-var anyText = valueType[string]{Type: schema.Type{Kind: schema.Text, Unset: ""}, parse: parseText}
+var anyText = valueType[string]{Kind: schema.Text, Unset: "", parse: parseText}
 
 func parseText(value any) (s string, err error) {
 	switch v := value.(type) {
@@ -202,7 +202,7 @@ func integer(ifNull, lowest, highest int64) valueType[int64] {
 func quantity(suffix string, ifNull, lowest, highest int64) valueType[int64] {
 	limits := fmt.Sprintf("%d to %d%s", lowest, highest, suffix)
 	return valueType[int64]{
-		Type: schema.Type{Kind: schema.Integer, Limits: limits, Unset: int64(0)},
+		Kind: schema.Integer, Limits: limits, Unset: int64(0),
 		parse: func(value any) (int64, error) {
 			n, err := parseInteger(value, ifNull)
 			if err == nil && (n < lowest || n > highest) {
@@ -266,7 +266,7 @@ func optional[V any](t valueType[V]) valueType[*V] {
 
 // boolean returns the type of a whole number of which all but 0 are true. NULL counts as ifNull.
 func boolean(ifNull int64) valueType[bool] {
-	return valueType[bool]{Type: schema.Type{Kind: schema.Bool, Limits: "0 or 1", Unset: false}, parse: func(value any) (bool, error) {
+	return valueType[bool]{Kind: schema.Bool, Limits: "0 or 1", Unset: false, parse: func(value any) (bool, error) {
 		n, err := parseInteger(value, ifNull)
 		return n != 0, err
 	}}

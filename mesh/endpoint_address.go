@@ -56,9 +56,9 @@ func SplitEndpoint(addr string) (host string, port int64, err error) {
 }
 
 func hasPortAboveRange(addr string) bool {
-	colon := strings.LastIndexByte(addr, ':')
-	port, err := strconv.Atoi(addr[colon+1:])
-	return colon >= 0 && err == nil && port > math.MaxUint16
+	_, digits, _ := strings.CutLast(addr, ":")
+	port, err := strconv.Atoi(digits)
+	return err == nil && port > math.MaxUint16
 }
 
 func splitURL(addr string) (string, int64, error) {

@@ -22,15 +22,15 @@ func ReplicaID(row string, addr netip.Addr) string { return row + "@" + addr.Str
 
 // ParseReplicaID is the reverse of ReplicaID. An ordinary row can have an id of this form too; Backend.Row tells them apart.
 func ParseReplicaID(id string) (row string, addr netip.Addr, ok bool) {
-	at := strings.LastIndexByte(id, '@')
-	if at <= 0 {
+	row, ip, found := strings.CutLast(id, "@")
+	if !found || row == "" {
 		return "", netip.Addr{}, false
 	}
-	addr, err := netip.ParseAddr(id[at+1:])
+	addr, err := netip.ParseAddr(ip)
 	if err != nil {
 		return "", netip.Addr{}, false
 	}
-	return id[:at], addr, true
+	return row, addr, true
 }
 
 // SelectsID reports whether id is the wanted one, or has the form of one of its replicas. It needs no snapshot,

@@ -106,8 +106,6 @@ func ask(t *testing.T, addr string) string {
 	return string(b)
 }
 
-func ptr[T any](v T) *T { return &v }
-
 func TestBackendAddedByAPIServesTheNextConnection(t *testing.T) {
 	n := start(t)
 	client, err := api.Dial(n.Addrs().API, "")
@@ -118,7 +116,7 @@ func TestBackendAddedByAPIServesTheNextConnection(t *testing.T) {
 		t.Fatalf("without a backend the client got %q, want a prompt close", got)
 	}
 	addr := greeter(t, "one")
-	b, err := client.CreateBackend(t.Context(), api.Patch{ID: ptr("one"), Region: ptr("sa"), Addr: &addr})
+	b, err := client.CreateBackend(t.Context(), api.Patch{ID: new("one"), Region: new("sa"), Addr: &addr})
 	if err != nil || b.State != "up" {
 		t.Fatalf("create: %+v, %v", b, err)
 	}
@@ -130,16 +128,16 @@ func TestBackendAddedByAPIServesTheNextConnection(t *testing.T) {
 func TestNewRowInheritsNothingFromTheOneBefore(t *testing.T) {
 	n := start(t)
 	ctx, addr := t.Context(), greeter(t, "one")
-	create := api.Patch{ID: ptr("one"), Region: ptr("sa"), Addr: &addr}
+	create := api.Patch{ID: new("one"), Region: new("sa"), Addr: &addr}
 	if _, err := n.CreateBackend(ctx, create); err != nil {
 		t.Fatal(err)
 	}
-	gone := api.Patch{Deleted: ptr(true), Draining: ptr(true), Weight: ptr(int64(7))}
+	gone := api.Patch{Deleted: new(true), Draining: new(true), Weight: new(int64(7))}
 	if b, err := n.UpdateBackend(ctx, "one", gone); err != nil || b.State != "deleted" {
 		t.Fatalf("%+v, %v", b, err)
 	}
 	// A change of a deleted row changes only the fields that it names.
-	if b, err := n.UpdateBackend(ctx, "one", api.Patch{ID: ptr("one"), Region: ptr("us")}); err != nil || b.State != "deleted" || b.Weight != 7 {
+	if b, err := n.UpdateBackend(ctx, "one", api.Patch{ID: new("one"), Region: new("us")}); err != nil || b.State != "deleted" || b.Weight != 7 {
 		t.Fatalf("%+v, %v", b, err)
 	}
 	if b, err := n.CreateBackend(ctx, create); err != nil || b.State != "up" || b.Weight != 1 {

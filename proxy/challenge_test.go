@@ -34,7 +34,7 @@ func TestDeniedClientGetsOnlyTheHandshakeOfAChallenge(t *testing.T) {
 	for _, impl := range implementations {
 		t.Run(impl.name, func(t *testing.T) {
 			apps := []target{webBackend(t, "a", saying("page")), webBackend(t, "b", saying("page")).of("tcp")}
-			r := startSitesWith(t, impl, setup{Config: Config{Certificates: certs}, targets: apps}, services...)
+			r := startSitesWith(t, impl, setup{Certificates: certs, targets: apps}, services...)
 			r.server.SetAccess(access.New([]mesh.ClientRule{{ID: "all"}}, pastDeadline))
 			for i, c := range []struct {
 				name   string

@@ -53,7 +53,7 @@ func TestChild(t *testing.T) {
 			continue
 		}
 		settings := Settings{Trusted: []netip.Prefix{netip.PrefixFrom(headerSender, 32)}, HeaderTimeout: time.Second}
-		r := start(t, impl.make, setup{Config: Config{Settings: settings}, targets: []target{{id: "b", addr: addr}}})
+		r := start(t, impl.make, setup{Settings: settings, targets: []target{{id: "b", addr: addr}}})
 		fmt.Printf("\nready %s\n", r.addr)
 		for in := bufio.NewScanner(os.Stdin); in.Scan(); {
 			if free, ok := strings.CutPrefix(in.Text(), "leave "); ok {

@@ -24,8 +24,8 @@ func caseConnectTimeout(t *testing.T, start starter) {
 	const timeout = 2 * time.Second // the other backend must answer in this time too
 	b := newBackend(t, echo)
 	r := start(t, setup{
-		Config: Config{Settings: Settings{ConnectTimeout: timeout}},
-		ttl:    time.Hour, targets: []target{{id: "down", addr: silent(t)}, {id: "up", addr: b.addr, rank: 1}},
+		ConnectTimeout: timeout,
+		ttl:            time.Hour, targets: []target{{id: "down", addr: silent(t)}, {id: "up", addr: b.addr, rank: 1}},
 	})
 	m := watchStalls(t)
 	began := time.Now()
@@ -76,8 +76,8 @@ func caseConnectFailsEverywhere(t *testing.T, start starter) {
 func caseConnectTimeoutEverywhere(t *testing.T, start starter) {
 	const timeout = 100 * time.Millisecond
 	r := start(t, setup{
-		Config:  Config{Settings: Settings{ConnectTimeout: timeout}},
-		targets: []target{{id: "one", addr: silent(t)}, {id: "two", addr: silent(t), rank: 1}},
+		ConnectTimeout: timeout,
+		targets:        []target{{id: "one", addr: silent(t)}, {id: "two", addr: silent(t), rank: 1}},
 	})
 	m := watchStalls(t)
 	began := time.Now()
@@ -105,7 +105,7 @@ func caseAttempts(t *testing.T, start starter) {
 		for i := range 6 {
 			targets = append(targets, target{id: fmt.Sprint("b", i), addr: refusing(), rank: i})
 		}
-		r := start(t, setup{Config: Config{Settings: Settings{Attempts: attempts}}, targets: targets})
+		r := start(t, setup{Attempts: attempts, targets: targets})
 		expectClosed(t, dial(t, r.addr))
 		if got := r.expectEnd(t, 1, endConnectFailed); got.Attempts != want {
 			t.Errorf("Attempts %d: %d attempts, want %d", attempts, got.Attempts, want)

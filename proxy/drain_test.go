@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-func draining(d time.Duration) Config { return Config{Settings: Settings{Drain: d}} }
+func draining(d time.Duration) Config { return Config{Drain: d} }
 
 // waitRefused waits until new connections are refused. It tries seldom, because each
 // connection keeps the listener open for another backlogGrace.

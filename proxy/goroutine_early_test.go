@@ -92,7 +92,7 @@ func TestEarlyData(t *testing.T) {
 				b := newBackend(t, echo)
 				targets := []target{{id: test.backend, addr: b.addr}, {id: "next", addr: b.addr, rank: 1}}
 				pop := scriptedPOP{linkTo{b.addr}, t, test.first, test.more}
-				r := start(t, impl.make, setup{Config: Config{Links: pop}, targets: targets, port: NewPort()})
+				r := start(t, impl.make, setup{Links: pop, targets: targets, port: NewPort()})
 				r.relayUnderTest.(counting).Set(r.port, test.service)
 				snap := snapshot(t, targets)
 				meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) {

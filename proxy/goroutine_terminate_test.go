@@ -30,7 +30,7 @@ func tlsPipe(t *testing.T) (client *tls.Conn, server *tlsConn) {
 	}
 	near, far := net.Pipe()
 	t.Cleanup(func() { near.Close(); far.Close() })
-	plain := &batchConn{replayConn: replayConn{connection: pipeConn{near}}}
+	plain := &batchConn{connection: pipeConn{near}}
 	config := &tls.Config{Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}, SessionTicketsDisabled: true}
 	client, server = tls.Client(far, &tls.Config{InsecureSkipVerify: true}), &tlsConn{Conn: tls.Server(plain, config), plain: plain}
 	go func() { _ = client.Handshake() }()

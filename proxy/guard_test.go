@@ -29,7 +29,7 @@ func caseAccessLists(t *testing.T, start starter) {
 	b := newBackend(t, echo)
 	set := trusting.Settings
 	set.Guard = access.Limits{Deny: []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}}
-	r := start(t, setup{Config: Config{Settings: set}, targets: b.targets()})
+	r := start(t, setup{Settings: set, targets: b.targets()})
 	refused := dial(t, r.addr)
 	send(t, refused, "PROXY TCP4 203.0.113.7 192.0.2.1 4000 80\r\nping")
 	expectReset(t, refused)
@@ -54,7 +54,7 @@ func caseAccessLists(t *testing.T, start starter) {
 func caseClientConnections(t *testing.T, start starter) {
 	const most = 3
 	b := newBackend(t, echo)
-	r := start(t, setup{Config: Config{Settings: Settings{Guard: access.Limits{Connections: most}}}, targets: b.targets()})
+	r := start(t, setup{Guard: access.Limits{Connections: most}, targets: b.targets()})
 	var served []*net.TCPConn
 	for range most {
 		c := dial(t, r.addr)
@@ -74,7 +74,7 @@ func caseClientConnections(t *testing.T, start starter) {
 func caseClientRate(t *testing.T, start starter) {
 	const burst = 2
 	b := newBackend(t, echo)
-	r := start(t, setup{Config: Config{Settings: Settings{Guard: access.Limits{Rate: 0.0001}}}, targets: b.targets()})
+	r := start(t, setup{Guard: access.Limits{Rate: 0.0001}, targets: b.targets()})
 	roundTrip(t, dial(t, r.addr))
 	expectRefused(t, r)
 	r.expectEnd(t, 1, endTooFast)

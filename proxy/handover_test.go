@@ -29,7 +29,7 @@ func TestGiveAway(t *testing.T) {
 	var serving sync.WaitGroup
 	defer serving.Wait()
 	serve := func(relay Relay, ln *net.TCPListener, siblings ...*net.TCPListener) generation {
-		g := generation{srv: New(Config{Relay: relay, Settings: Settings{Drain: time.Hour}}, router, fakeGeo{}, zerolog.Nop()), ln: ln}
+		g := generation{srv: New(Config{Relay: relay, Drain: time.Hour}, router, fakeGeo{}, zerolog.Nop()), ln: ln}
 		ctx, end := context.WithCancel(context.Background())
 		g.end = end
 		serving.Go(func() {

@@ -90,7 +90,7 @@ func TestRequestsOfABrowserStayAtOneBackend(t *testing.T) {
 func TestRequestsWaitForDescriptors(t *testing.T) {
 	h := newHolder(t)
 	settings := Settings{Descriptors: 11, BackendWait: patience}
-	r := startSites(t, setup{Config: Config{Settings: settings}, quiet: true, targets: []target{h.backend("a")}}, site("web"))
+	r := startSites(t, setup{Settings: settings, quiet: true, targets: []target{h.backend("a")}}, site("web"))
 	b := r.browser(t, "HTTP/2.0")
 	b.get(t, "/").expect(t, 200, "a")
 	h.start(b, 10)
@@ -114,7 +114,7 @@ func TestRequestsWaitAtTheHardLimit(t *testing.T) {
 	h := newHolder(t)
 	full := h.backend("a")
 	full.hard = 3
-	r := startSites(t, setup{Config: Config{Settings: Settings{BackendWait: 100 * time.Millisecond}}, targets: []target{full}}, site("web"))
+	r := startSites(t, setup{BackendWait: 100 * time.Millisecond, targets: []target{full}}, site("web"))
 	b := r.browser(t, "HTTP/2.0")
 	b.get(t, "/").expect(t, 200, "a")
 	h.start(b, 3)
@@ -303,7 +303,7 @@ func TestReplay(t *testing.T) {
 	foreign.app = "other"
 	service := site("web")
 	service.Replay = true
-	r := startSites(t, setup{Config: Config{Settings: Settings{BackendWait: patience}}, ttl: time.Hour,
+	r := startSites(t, setup{BackendWait: patience, ttl: time.Hour,
 		targets: []target{webBackend(t, "replica", replica), webBackend(t, "primary", describing).at(2), foreign}}, service)
 	medium, large := strings.Repeat("m", 1<<20), strings.Repeat("l", 1<<20+1)
 	for _, proto := range []string{"HTTP/1.1", "HTTP/2.0"} {
@@ -381,7 +381,7 @@ func TestEndingABackendEndsItsWebSockets(t *testing.T) {
 func TestDrainShedsClientsWithTheirNextAnswer(t *testing.T) {
 	eachProto(t, func(t *testing.T, proto string) {
 		h := newHolder(t)
-		r := startSites(t, setup{Config: Config{Settings: Settings{Drain: time.Hour}}, targets: []target{h.backend("a")}}, site("web"))
+		r := startSites(t, setup{Drain: time.Hour, targets: []target{h.backend("a")}}, site("web"))
 		h.start(r.browser(t, proto), 1)
 		h.waitFor(1)
 		r.end()
@@ -404,7 +404,7 @@ func TestRequestWaitsForARight(t *testing.T) {
 	limited := webBackend(t, "a", saying("a"))
 	limited.hard = 5
 	var r webRelay
-	r = startSites(t, setup{Config: Config{Rights: grantingRights{&r}}}, mesh.Service{App: "web", Mode: mesh.TCP, HTTP: mesh.HTTP1})
+	r = startSites(t, setup{Rights: grantingRights{&r}}, mesh.Service{App: "web", Mode: mesh.TCP, HTTP: mesh.HTTP1})
 	r.router.Strict()
 	r.router.Update(snapshot(t, []target{limited}), time.Now())
 	sendRaw(t, r.addr, "GET / HTTP/1.1\nHost: h\n\n").expect(t, 200, "a")

@@ -111,7 +111,7 @@ func TestWaitingUploadsLeaveTheWindowOpen(t *testing.T) {
 	const uploads, size = 20, 8 << 20 // more than the sockets to the app hold
 	var waiting atomic.Int64
 	last := make(chan struct{})
-	r := startSites(t, setup{Config: Config{BufferDir: t.TempDir()}, targets: []target{webBackend(t, "a", func(w http.ResponseWriter, r *http.Request) {
+	r := startSites(t, setup{BufferDir: t.TempDir(), targets: []target{webBackend(t, "a", func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/wait" {
 			waiting.Add(1)
 			select {
@@ -144,7 +144,7 @@ func TestAppThatAnswersEarlyGetsTheRest(t *testing.T) {
 			received := make(chan int64, 1)
 			service := plainSite
 			service.Buffer = buffer
-			r := startSites(t, setup{Config: Config{BufferDir: t.TempDir()}, targets: []target{scriptedBackend(t, func(c net.Conn, in *bufio.Reader) {
+			r := startSites(t, setup{BufferDir: t.TempDir(), targets: []target{scriptedBackend(t, func(c net.Conn, in *bufio.Reader) {
 				readHead(in)
 				fmt.Fprintf(c, "HTTP/1.1 %s\r\n\r\n", status)
 				n, _ := io.CopyN(io.Discard, in, size)
@@ -219,7 +219,7 @@ func TestPHPGetsALongBodyIfItRespondsWithoutAskingForIt(t *testing.T) {
 	})}
 	service := site("web")
 	service.Buffer = true
-	r := startSites(t, setup{Config: Config{BufferDir: t.TempDir()}, targets: targets}, service)
+	r := startSites(t, setup{BufferDir: t.TempDir(), targets: targets}, service)
 	snap := snapshot(t, targets)
 	meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) { all[0].Files, all[0].PHP = "/srv/site", "unix:/run/php.sock" })
 	r.router.Update(snap, time.Now())
@@ -234,7 +234,7 @@ func TestBufferedBodiesArriveUnchanged(t *testing.T) {
 	for _, version := range []mesh.HTTPVersion{mesh.HTTP1, mesh.H2C} {
 		service := site("web")
 		service.HTTP, service.Buffer, service.Reuse = version, true, mesh.ReuseSafe
-		r := startSites(t, setup{Config: Config{BufferDir: t.TempDir()}, targets: []target{deadBackend(t, "dead"), webBackend(t, "a", describing).at(1)}}, service)
+		r := startSites(t, setup{BufferDir: t.TempDir(), targets: []target{deadBackend(t, "dead"), webBackend(t, "a", describing).at(1)}}, service)
 		var all sync.WaitGroup
 		for _, proto := range []string{"HTTP/1.1", "HTTP/2.0"} {
 			for _, size := range []int{1, 64 << 10, 64<<10 + 1, 256<<10 + 1, text.Len()} {
@@ -255,7 +255,7 @@ func TestBufferedBodiesArriveUnchanged(t *testing.T) {
 func TestFilesLeaveDescriptorsToConnections(t *testing.T) {
 	service := site("web")
 	service.Buffer = true
-	r := startSites(t, setup{Config: Config{BufferDir: t.TempDir(), Settings: Settings{Descriptors: 16}}, quiet: true,
+	r := startSites(t, setup{BufferDir: t.TempDir(), Descriptors: 16, quiet: true,
 		targets: []target{webBackend(t, "a", describing)}}, service)
 	files := fileDescriptors{webParts{r.server}}
 	taken := 0
@@ -274,7 +274,7 @@ func TestPausedDownloadOutlivesItsBackend(t *testing.T) {
 		video := strings.Repeat("v", 24<<20)
 		service := site("web")
 		service.Buffer = true
-		r := startSites(t, setup{Config: Config{BufferDir: t.TempDir()}, targets: []target{webBackend(t, "a", saying(video))}}, service)
+		r := startSites(t, setup{BufferDir: t.TempDir(), targets: []target{webBackend(t, "a", saying(video))}}, service)
 		res, err := r.browser(t, proto).open(t, "GET", "/", nil)
 		eventually(t, "the place is free", func() bool { return r.slot(t, "a").Connections == 0 })
 		if ended, _ := r.server.End(t.Context(), BackendOut, func(c *Connection) bool { return c.Backend == "a" }); len(ended) != 0 {

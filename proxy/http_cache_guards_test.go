@@ -17,7 +17,7 @@ func TestCachedIndexKeepsTheRestrictionOfItsFile(t *testing.T) {
 				w.Header().Set(httpmsg.FileImplied, "index."+kind)
 				publicPage(w, r)
 			})}
-			behindCDN := Config{Settings: Settings{Forwarders: loopback}}
+			behindCDN := Config{Forwarders: loopback}
 			r := startSites(t, setup{Config: behindCDN, quiet: true, targets: targets}, cachingService(t, "/*."+kind+" allow=192.0.2.1"))
 			t.Cleanup(func() { r.awaitBackground(t) })
 			withFiles := snapshot(t, targets)

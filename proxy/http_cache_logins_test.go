@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"cmp"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/netip"
 	"net/url"
@@ -35,9 +36,7 @@ func TestNoVisitorGetsTheAnswerOfAnother(t *testing.T) {
 			w.WriteHeader(http.StatusUnauthorized)
 			return
 		}
-		for name, values := range r.URL.Query() {
-			w.Header()[name] = values
-		}
+		maps.Copy(w.Header(), r.URL.Query())
 		w.Header().Set("User", user)
 		http.ServeContent(w, r, "", time.Time{}, strings.NewReader("for "+user))
 	}, `/marked response_header="Cache-Control: `+public+`"`)
@@ -92,8 +91,8 @@ func TestStrangerHasNothingOfTheVisitor(t *testing.T) {
 			conn.Close()
 		}
 	}()
-	s := setup{quiet: true, targets: []target{{id: "a", app: "web", addr: netip.MustParseAddrPort(ln.Addr().String()), out: mesh.ProxyV1}}}
-	s.Forwarders = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
+	s := setup{quiet: true, targets: []target{{id: "a", app: "web", addr: netip.MustParseAddrPort(ln.Addr().String()), out: mesh.ProxyV1}},
+		Forwarders: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}}
 	r := startSites(t, s, cachingService(t, `/ request_header="X-Client: at {client}" request_header=X-Client:second request_header="X-Site: key"`))
 	defer r.awaitBackground(t)
 	b := r.browser(t, "HTTP/2.0")

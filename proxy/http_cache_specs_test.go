@@ -36,8 +36,8 @@ func TestUnknownRangesAndConditionsReachTheApp(t *testing.T) {
 
 // startBehindForwarder starts a site whose test clients are trusted forwarders.
 func startBehindForwarder(t *testing.T, routes ...string) (webRelay, browser) {
-	s := setup{quiet: true, targets: []target{webBackend(t, "a", publicPage)}}
-	s.Forwarders = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
+	s := setup{quiet: true, targets: []target{webBackend(t, "a", publicPage)},
+		Forwarders: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}}
 	r := startSites(t, s, cachingService(t, routes...))
 	return r, r.browser(t, "HTTP/1.1")
 }

@@ -29,7 +29,7 @@ type deviceSite struct {
 
 func startDeviceSite(t *testing.T, routes ...string) deviceSite {
 	app := webBackend(t, "a", func(w http.ResponseWriter, r *http.Request) { fmt.Fprintf(w, "[%s]", r.Header.Get("X-User")) })
-	s := setup{Config: Config{Settings: Settings{Forwarders: loopback, HeaderTimeout: patience}}, quiet: true, targets: []target{app}, port: NewPort()}
+	s := setup{Forwarders: loopback, HeaderTimeout: patience, quiet: true, targets: []target{app}, port: NewPort()}
 	relay := start(t, implementations[1].make, s)
 	r := deviceSite{webRelay{relay, relay.relayUnderTest.(counting).Server}, s.port}
 	r.server.RequestLog().Configure(t.TempDir()+"/requests", time.Hour)

@@ -36,7 +36,7 @@ func oneWorker(t *testing.T) target {
 
 func TestGateRefusesWaitersWhenMemoryIsShort(t *testing.T) {
 	needs.Slow(t)
-	r := startSites(t, setup{Config: Config{OverloadGates: new(backlog.Gates)}, targets: []target{oneWorker(t)}}, site("web"))
+	r := startSites(t, setup{OverloadGates: new(backlog.Gates), targets: []target{oneWorker(t)}}, site("web"))
 	plan := memtune.NoLimit
 	plan.Waiting = 2
 	r.server.LimitMemory(plan)

@@ -12,7 +12,7 @@ import (
 
 // visitBehindCDN returns a browser for a site with routes. X-Forwarded-For names its address.
 func visitBehindCDN(t *testing.T, routes ...string) browser {
-	cfg := setup{Config: Config{Settings: Settings{Forwarders: loopback}}, quiet: true, targets: []target{webBackend(t, "a", describing)}}
+	cfg := setup{Forwarders: loopback, quiet: true, targets: []target{webBackend(t, "a", describing)}}
 	return startSites(t, cfg, withRoutes(t, site("web"), routes...)).browser(t, "HTTP/2.0")
 }
 

@@ -35,7 +35,7 @@ func namedBackends(t *testing.T, ids ...string) (all []target) {
 }
 
 func startWithRules(t *testing.T, targets []target, services ...mesh.Service) (webRelay, browser) {
-	r := startSites(t, setup{quiet: true, targets: targets, ttl: time.Hour, Config: Config{Settings: Settings{Forwarders: loopback}}}, services[len(services)-1])
+	r := startSites(t, setup{quiet: true, targets: targets, ttl: time.Hour, Forwarders: loopback}, services[len(services)-1])
 	r.setServices(nil, services...)
 	return r, r.browser(t, "HTTP/1.1")
 }

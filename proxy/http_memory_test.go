@@ -12,7 +12,7 @@ func TestLongQueueGivesWayWhenMemoryIsShort(t *testing.T) {
 	release := make(chan struct{})
 	slow := webBackend(t, "a", func(http.ResponseWriter, *http.Request) { <-release })
 	slow.hard = 1
-	r := startSites(t, setup{Config: Config{Settings: Settings{BackendWait: patience}},
+	r := startSites(t, setup{BackendWait: patience,
 		targets: []target{slow, webBackend(t, "b", saying("api")).of("api")}}, withRoutes(t, site("web"), "/api to=api"))
 	plan := memtune.NoLimit
 	plan.Waiting = 2

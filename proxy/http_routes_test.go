@@ -130,7 +130,7 @@ func TestBodyBeyondItsLimitNeverEndsCleanly(t *testing.T) {
 			var complete atomic.Int64
 			service := withRoutes(t, site("web"), "/ max_body=100KB")
 			service.Buffer = buffer
-			b := startSites(t, setup{Config: Config{BufferDir: t.TempDir()}, targets: []target{scriptedBackend(t, func(c net.Conn, in *bufio.Reader) {
+			b := startSites(t, setup{BufferDir: t.TempDir(), targets: []target{scriptedBackend(t, func(c net.Conn, in *bufio.Reader) {
 				req, err := http.ReadRequest(in)
 				if err == nil {
 					_, err = io.Copy(io.Discard, req.Body)
@@ -206,7 +206,7 @@ func TestServiceFollowsTheMaintenanceOfItsApps(t *testing.T) {
 func TestMaintenanceAndErrorPage(t *testing.T) {
 	service := withRoutes(t, site("web"), "/ping status=404", "/gone to=nothing")
 	service.Maintenance, service.MaintenanceExcept, service.ErrorPage = true, []string{"203.0.113.0/24"}, "<h1>Back soon {request_id}</h1>"
-	r := startSites(t, setup{Config: Config{Settings: Settings{Forwarders: loopback}}, targets: []target{webBackend(t, "a", saying("web"))}}, service)
+	r := startSites(t, setup{Forwarders: loopback, targets: []target{webBackend(t, "a", saying("web"))}}, service)
 	b := r.browser(t, "HTTP/2.0")
 	for _, a := range []answer{b.get(t, "/"), b.get(t, "/ping"), b.get(t, "/gone", "X-Forwarded-For", "203.0.113.7")} {
 		if a.expect(t, 503, "<h1>Back soon "+a.header.Get("X-Request-Id")); !strings.HasPrefix(a.header.Get("Content-Type"), "text/html") {

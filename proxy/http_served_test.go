@@ -39,7 +39,7 @@ func (f servedFile) RoundTrip(r *http.Request) (*http.Response, error) {
 func (f servedFile) start(t *testing.T, route string, caches bool) browser {
 	service, targets := cachingService(t, route), []target{deadBackend(t, "a")}
 	service.Cache = caches
-	cfg := Config{Settings: Settings{Forwarders: loopback}, Directory: func(*mesh.Backend) http.RoundTripper { return f }}
+	cfg := Config{Forwarders: loopback, Directory: func(*mesh.Backend) http.RoundTripper { return f }}
 	r := startSites(t, setup{Config: cfg, quiet: true, targets: targets}, service)
 	t.Cleanup(func() { r.awaitBackground(t) })
 	snap := snapshot(t, targets)

@@ -131,7 +131,7 @@ func TestManyHeaderFieldsPass(t *testing.T) {
 
 func TestTrustedForwarderNamesTheClient(t *testing.T) {
 	settings := Settings{Forwarders: append(loopback, netip.MustParsePrefix("10.0.0.0/8"))}
-	r := startSites(t, setup{Config: Config{Settings: settings}, targets: []target{webBackend(t, "a", describing)},
+	r := startSites(t, setup{Settings: settings, targets: []target{webBackend(t, "a", describing)},
 		places: fakeGeo{netip.MustParseAddr("203.0.113.7"): geo.Place{Country: "BR"}}}, plainSite)
 	for headers, want := range map[string]string{
 		"X-Forwarded-For: 198.51.100.1, 203.0.113.7, 10.1.1.1":        "X-Forwarded-For: 203.0.113.7\r",
@@ -150,7 +150,7 @@ func TestTrustedForwarderNamesTheClient(t *testing.T) {
 func TestCloudflareWorkerIsAClientUnlessItIsListedByItself(t *testing.T) {
 	for network, want := range map[string]string{"2a06:98c0::/29": "2a06:98c0:3600::103", "2a06:98c0:3600::103/128": "198.51.100.7"} {
 		settings := Settings{Forwarders: append(loopback, netip.MustParsePrefix(network))}
-		r := startSites(t, setup{Config: Config{Settings: settings}, targets: []target{webBackend(t, "a", describing)}}, plainSite)
+		r := startSites(t, setup{Settings: settings, targets: []target{webBackend(t, "a", describing)}}, plainSite)
 		for _, worker := range []string{"2a06:98c0:3600::103", "[2A06:98C0:3600:0::103]:443, 127.0.0.2"} {
 			sendRaw(t, r.addr, "GET / HTTP/1.1\nHost: h\nX-Forwarded-For: 198.51.100.7, "+worker+"\n\n").expect(t, 200, "X-Forwarded-For: "+want+"\r")
 		}
@@ -161,7 +161,7 @@ func TestRulesAndLimitsApplyBehindAForwarder(t *testing.T) {
 	allowed := []netip.Prefix{netip.MustParsePrefix("203.0.113.0/24")}
 	settings := Settings{Forwarders: loopback, Guard: access.Limits{Allow: allowed, Connections: 1, IPv4Bits: 32}}
 	h := newHolder(t)
-	r := startSites(t, setup{Config: Config{Settings: settings}, targets: []target{h.backend("a")}}, site("web"))
+	r := startSites(t, setup{Settings: settings, targets: []target{h.backend("a")}}, site("web"))
 	r.server.SetAccess(access.New([]mesh.ClientRule{
 		{ID: "all", App: "web"}, {ID: "office", App: "web", Allow: true, Clients: mesh.Clients{Network: netip.MustParsePrefix("203.0.113.0/25")}},
 	}, pastDeadline))
@@ -216,7 +216,7 @@ func TestPlainPortServesOnlyServicesThatSaySo(t *testing.T) {
 	served.ServePlain, served.SNI = true, []string{"*.example"}
 	other := webBackend(t, "b", saying("shop"))
 	other.app = "shop"
-	r := startSites(t, setup{Config: Config{Certificates: openChallenge{}}, targets: []target{webBackend(t, "a", describing), other}})
+	r := startSites(t, setup{Certificates: openChallenge{}, targets: []target{webBackend(t, "a", describing), other}})
 	r.server.SetHandler(r.port, redirector{admits: true}, served, site("shop"), passthrough("db", "db.example"))
 	get := func(path, host string) answer {
 		return sendRaw(t, r.addr, "GET "+path+" HTTP/1.1\nX-Forwarded-Proto: https\nHost: "+host+"\n\n")
@@ -358,7 +358,7 @@ func TestProxyHeaderNamesEachClient(t *testing.T) {
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { fmt.Fprint(w, r.RemoteAddr) })}
 	go func() { _ = server.Serve(&proxyproto.Listener{Listener: ln}) }()
 	defer server.Close()
-	r := startSites(t, setup{Config: Config{Settings: Settings{Trusted: loopback}},
+	r := startSites(t, setup{Trusted: loopback,
 		targets: []target{{id: "a", app: "web", addr: ln.Addr().(*net.TCPAddr).AddrPort(), out: mesh.ProxyV2}}}, plainSite)
 	for _, client := range []string{"203.0.113.1", "203.0.113.2"} {
 		sendRaw(t, r.addr, "PROXY TCP4 "+client+" 192.0.2.1 4711 80\nGET / HTTP/1.1\nHost: h\n\n").expect(t, 200, client+":4711")

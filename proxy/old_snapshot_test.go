@@ -56,7 +56,7 @@ func TestHTTPClientHoldsNoSnapshot(t *testing.T) {
 				app := webBackend(t, "a", stayingOpen(t, c.head))
 				app.hard = 10 // so that streams are counted
 				sso := webBackend(t, "b", saying("")).of("sso")
-				cfg := setup{Config: Config{Settings: Settings{Forwarders: loopback}}, targets: []target{app, sso}}
+				cfg := setup{Forwarders: loopback, targets: []target{app, sso}}
 				r := startSites(t, cfg, withRoutes(t, site("web"), "/ "+name+"="+guard.value))
 				b := r.browser(t, c.proto)
 				b.transport.TLSClientConfig.Certificates = guard.certs

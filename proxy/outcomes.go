@@ -183,7 +183,7 @@ func (c *connInfo) countEnd(why end, byBackend bool, in, out int64, now time.Tim
 // addVisit tells a web site of a refused connection, or of the handshake for a name.
 func (c *connInfo) addVisit(o outcome.Outcome, grade outcome.Grade, name string) {
 	if v := c.service; v.site != nil && v.outcomes != nil && (name != "" || o != outcome.Handshake) {
-		v.outcomes.Site.Add(&outcome.Visit{Symptom: outcome.Symptom{Outcome: o, App: v.App}, Grade: grade, Time: c.started, Client: c.peer.Addr(), Host: name})
+		v.outcomes.Site.Add(&outcome.Visit{Outcome: o, App: v.App, Grade: grade, Time: c.started, Client: c.peer.Addr(), Host: name})
 	}
 }
 

@@ -124,7 +124,7 @@ func TestPickedOnce(t *testing.T) {
 	b := newBackend(t, echo)
 	for _, impl := range implementations {
 		targets := []target{{id: "far", addr: b.addr}}
-		r := start(t, impl.make, setup{Config: Config{Links: linkTo{b.addr}}, targets: targets})
+		r := start(t, impl.make, setup{Links: linkTo{b.addr}, targets: targets})
 		snap := snapshot(t, targets)
 		meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) { all[0].At, all[0].Through = "other", "other" })
 		r.router.Update(snap, time.Now())

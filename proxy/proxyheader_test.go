@@ -11,7 +11,7 @@ import (
 var loopback = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 
 // trusting requires a PROXY header from every client of the test.
-var trusting = Config{Settings: Settings{Trusted: loopback, HeaderTimeout: time.Hour}} // the timeout closes no client of a test
+var trusting = Config{Trusted: loopback, HeaderTimeout: time.Hour} // the timeout closes no client of a test
 
 // places has the locations of the addresses in goodHeaders. The socket's address has none.
 var places = fakeGeo{
@@ -151,7 +151,7 @@ func caseHeaderTimeout(t *testing.T, start starter) {
 func caseHeaderUntrusted(t *testing.T, start starter) {
 	for _, trusted := range [][]netip.Prefix{nil, {netip.MustParsePrefix("10.0.0.0/8"), netip.MustParsePrefix("::1/128")}} {
 		b := newBackend(t, nil)
-		r := start(t, setup{Config: Config{Settings: Settings{Trusted: trusted}}, places: places, targets: b.targets()})
+		r := start(t, setup{Trusted: trusted, places: places, targets: b.targets()})
 		client, server := pair(t, r, b)
 		send(t, client, goodHeaders[0].header)
 		expect(t, server, goodHeaders[0].header)

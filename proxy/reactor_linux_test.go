@@ -193,7 +193,7 @@ func TestReactorAllocatesNothing(t *testing.T) {
 // another process has too: new clients would wake it until it ends.
 func TestGivenAwayIsNotWatched(t *testing.T) {
 	b := newBackend(t, echo)
-	r := start(t, implementations[1].make, setup{Config: Config{Settings: Settings{Drain: time.Hour}}, targets: b.targets(), ln: listen(t)})
+	r := start(t, implementations[1].make, setup{Drain: time.Hour, targets: b.targets(), ln: listen(t)})
 	srv := r.relayUnderTest.(counting).Server
 	client := dial(t, r.addr)
 	roundTrip(t, client)

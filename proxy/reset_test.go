@@ -12,7 +12,7 @@ import (
 )
 
 // quickSweep makes the relay check its connections every 25 ms without ending any.
-var quickSweep = Config{Settings: Settings{IdleTimeout: time.Hour, LingerTimeout: 200 * time.Millisecond}}
+var quickSweep = Config{IdleTimeout: time.Hour, LingerTimeout: 200 * time.Millisecond}
 
 // A reset by the client resets the backend's connection.
 func caseResetByClient(t *testing.T, start starter) {
@@ -160,8 +160,8 @@ func waitUntilSent(c *net.TCPConn) {
 func caseResetWhileDialing(t *testing.T, start starter) {
 	b := newBackend(t, nil)
 	r := start(t, setup{
-		Config:  Config{Settings: Settings{ConnectTimeout: 2 * time.Second}},
-		targets: []target{{id: "silent", addr: silent(t)}, {id: "b", addr: b.addr, rank: 1}},
+		ConnectTimeout: 2 * time.Second,
+		targets:        []target{{id: "silent", addr: silent(t)}, {id: "b", addr: b.addr, rank: 1}},
 	})
 	client := dial(t, r.addr)
 	send(t, client, "question")

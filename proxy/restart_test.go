@@ -68,7 +68,7 @@ func caseRestart(t *testing.T, start starter) {
 	} {
 		port := App("")
 		port.routes.Load().tcp.QueueTimeout = c.queueTimeout
-		r := start(t, setup{Config: Config{Settings: Settings{BackendWait: c.wait}}, port: port, targets: []target{{id: "b", addr: c.addr}}})
+		r := start(t, setup{BackendWait: c.wait, port: port, targets: []target{{id: "b", addr: c.addr}}})
 		if c.addr == worked.addr {
 			expect(t, dial(t, r.addr), "hello")
 			worked.stop()

@@ -65,7 +65,7 @@ func waitForRight(t *testing.T, make func(Config, *route.Router, Geo, zerolog.Lo
 		rights := &scarceRights{slot: router.Slots.Get("a"), every: tc.every}
 		r := start(t, func(cfg Config, _ *route.Router, g Geo, log zerolog.Logger) relayUnderTest {
 			return make(cfg, router, g, log)
-		}, setup{Config: Config{Rights: rights}})
+		}, setup{Rights: rights})
 		began := time.Now()
 		c, err := net.Dial("tcp", r.addr.String())
 		if err != nil {

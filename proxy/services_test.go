@@ -147,7 +147,7 @@ func TestNoHello(t *testing.T) {
 	for _, impl := range implementations {
 		t.Run(impl.name, func(t *testing.T) {
 			b := secureBackend(t, "a.example")
-			r := startServices(t, impl, setup{Config: Config{Settings: Settings{HeaderTimeout: 300 * time.Millisecond}}, targets: b.targets()}, passthrough("", "a.example"))
+			r := startServices(t, impl, setup{HeaderTimeout: 300 * time.Millisecond, targets: b.targets()}, passthrough("", "a.example"))
 			long := append([]byte("\x16\x03\x01\x40\x00\x01\x01\x00\x00"), make([]byte, 1<<16)...)
 			for name, sent := range map[string]string{"http": "GET / HTTP/1.1\r\n\r\n", "too long": string(long), "cut short": "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03", "nothing": ""} {
 				c := dial(t, r.addr)
@@ -171,7 +171,7 @@ func TestTerminate(t *testing.T) {
 	for _, impl := range implementations {
 		t.Run(impl.name, func(t *testing.T) {
 			b := newBackend(t, echo)
-			r := startServices(t, impl, setup{Config: Config{Certificates: onlyCert{certFor(t, "a.example")}}, targets: []target{{id: "b", addr: b.addr, app: "a"}}},
+			r := startServices(t, impl, setup{Certificates: onlyCert{certFor(t, "a.example")}, targets: []target{{id: "b", addr: b.addr, app: "a"}}},
 				mesh.Service{App: "a", Mode: mesh.TLSTerminate, SNI: []string{"a.example"}, ALPN: []string{"h2", "x"}})
 			config := &tls.Config{ServerName: "a.example", InsecureSkipVerify: true, NextProtos: []string{"x", "y"}, ClientSessionCache: tls.NewLRUClientSessionCache(1)}
 			data := bytes.Repeat([]byte("0123456789abcdef"), 1<<16)
@@ -214,7 +214,7 @@ func TestTerminatedReset(t *testing.T) {
 	for _, impl := range implementations {
 		t.Run(impl.name, func(t *testing.T) {
 			b := newBackend(t, nil)
-			r := startServices(t, impl, setup{Config: Config{Certificates: onlyCert{certFor(t, "a.example")}}, targets: b.targets()},
+			r := startServices(t, impl, setup{Certificates: onlyCert{certFor(t, "a.example")}, targets: b.targets()},
 				mesh.Service{Mode: mesh.TLSTerminate, SNI: []string{"*"}})
 			open := func() (*net.TCPConn, *tls.Conn, *net.TCPConn) {
 				raw := dial(t, r.addr)
@@ -288,7 +288,7 @@ func TestGreetingOfTLS(t *testing.T) {
 	for _, impl := range implementations {
 		t.Run(impl.name, func(t *testing.T) {
 			b := newBackend(t, nil)
-			r := startServices(t, impl, setup{Config: Config{Certificates: onlyCert{certFor(t, "a.example")}}, targets: []target{{id: "b", addr: b.addr, out: mesh.ProxyV2}}},
+			r := startServices(t, impl, setup{Certificates: onlyCert{certFor(t, "a.example")}, targets: []target{{id: "b", addr: b.addr, out: mesh.ProxyV2}}},
 				mesh.Service{Mode: mesh.TLSTerminate, SNI: []string{"*.example"}, ALPN: []string{"x"}})
 			c := tls.Client(dial(t, r.addr), &tls.Config{ServerName: "a.example", InsecureSkipVerify: true, NextProtos: []string{"x"}})
 			_, _ = io.WriteString(c, "hello")
@@ -373,7 +373,7 @@ func TestServiceIdleTimeout(t *testing.T) {
 	for _, impl := range implementations {
 		t.Run(impl.name, func(t *testing.T) {
 			b := newBackend(t, echo)
-			r := startServices(t, impl, setup{Config: Config{Settings: Settings{LingerTimeout: 100 * time.Millisecond}}, targets: b.targets()}, mesh.Service{Mode: mesh.TCP, IdleTimeout: 300 * time.Millisecond})
+			r := startServices(t, impl, setup{LingerTimeout: 100 * time.Millisecond, targets: b.targets()}, mesh.Service{Mode: mesh.TCP, IdleTimeout: 300 * time.Millisecond})
 			began := time.Now()
 			c := dial(t, r.addr)
 			if n, err := io.Copy(io.Discard, c); n != 0 || err != nil {

@@ -94,7 +94,7 @@ func caseIdleTimeout(t *testing.T, start starter) {
 	m := watchStalls(t)
 	const timeout = 2 * time.Second // the question must arrive in this time
 	b := newBackend(t, nil)
-	r := start(t, setup{Config: Config{Settings: Settings{IdleTimeout: timeout}}, targets: b.targets()})
+	r := start(t, setup{IdleTimeout: timeout, targets: b.targets()})
 	client, server := pair(t, r, b)
 	earliest := time.Now()
 	send(t, client, "question")
@@ -110,7 +110,7 @@ func caseIdleTimeout(t *testing.T, start starter) {
 func caseIdleTimeoutBlocked(t *testing.T, start starter) {
 	const timeout = 800 * time.Millisecond
 	b := newBackend(t, nil)
-	r := start(t, setup{Config: Config{Settings: Settings{IdleTimeout: timeout}}, targets: b.targets()})
+	r := start(t, setup{IdleTimeout: timeout, targets: b.targets()})
 	client, server := pair(t, r, b)
 	// These fail if filling the buffers takes longer than the timeout.
 	_, _ = fill(client, newStream(1))
@@ -124,7 +124,7 @@ func caseIdleActivity(t *testing.T, start starter) {
 	m := watchStalls(t)
 	const timeout = 300 * time.Millisecond
 	b := newBackend(t, nil)
-	r := start(t, setup{Config: Config{Settings: Settings{IdleTimeout: timeout}}, targets: b.targets()})
+	r := start(t, setup{IdleTimeout: timeout, targets: b.targets()})
 	client, server := pair(t, r, b)
 	m.trickle(t, client, server, timeout/3, 3*timeout)
 	earliest := m.trickle(t, server, client, timeout/3, 3*timeout)
@@ -140,7 +140,7 @@ func caseLingerTimeout(t *testing.T, start starter) {
 	m := watchStalls(t)
 	const timeout = 400 * time.Millisecond
 	b := newBackend(t, nil)
-	r := start(t, setup{Config: Config{Settings: Settings{LingerTimeout: timeout}}, targets: b.targets()})
+	r := start(t, setup{LingerTimeout: timeout, targets: b.targets()})
 	whole, wholeServer := pair(t, r, b)
 	for i, clientFirst := range []bool{true, false} {
 		first, second := pair(t, r, b)
@@ -164,7 +164,7 @@ func caseLingerActivity(t *testing.T, start starter) {
 	m := watchStalls(t)
 	const timeout = 300 * time.Millisecond
 	b := newBackend(t, nil)
-	r := start(t, setup{Config: Config{Settings: Settings{LingerTimeout: timeout}}, targets: b.targets()})
+	r := start(t, setup{LingerTimeout: timeout, targets: b.targets()})
 	client, server := pair(t, r, b)
 	closeWrite(t, client)
 	expectEOF(t, server)
@@ -197,7 +197,7 @@ func caseIdleConfigure(t *testing.T, start starter) {
 func caseMaxConnections(t *testing.T, start starter) {
 	const limit = 4
 	b := newBackend(t, echo)
-	r := start(t, setup{Config: Config{Settings: Settings{MaxConnections: limit}}, targets: b.targets()})
+	r := start(t, setup{MaxConnections: limit, targets: b.targets()})
 	var served []*net.TCPConn
 	for range limit {
 		c := dial(t, r.addr)

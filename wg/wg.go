@@ -93,7 +93,7 @@ func Diff(from, to Plan) []Change {
 	var removals []Change
 	for _, p := range to.Peers {
 		for i < len(old) && old[i].Key.compare(p.Key) < 0 {
-			removals = append(removals, Change{Peer: Peer{Name: old[i].Name, Key: old[i].Key}, Remove: true})
+			removals = append(removals, Change{Name: old[i].Name, Key: old[i].Key, Remove: true})
 			i++
 		}
 		if i == len(old) || old[i].Key != p.Key {
@@ -112,7 +112,7 @@ func Diff(from, to Plan) []Change {
 		i++
 	}
 	for ; i < len(old); i++ {
-		removals = append(removals, Change{Peer: Peer{Name: old[i].Name, Key: old[i].Key}, Remove: true})
+		removals = append(removals, Change{Name: old[i].Name, Key: old[i].Key, Remove: true})
 	}
 	return append(changes, removals...)
 }

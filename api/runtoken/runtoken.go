@@ -95,7 +95,7 @@ type Issued struct {
 // a local POP writes its file to memory. An error says that the owner's commands find no valid token; the result is valid anyway.
 func Issue(db, api string, isLocal, isUpgrade bool) (Issued, error) {
 	path, err := filepath.Abs(Path(db))
-	t := Issued{File: File{Token: rand.Text(), API: api, IsLocal: isLocal}, Path: path}
+	t := Issued{Token: rand.Text(), API: api, IsLocal: isLocal, Path: path}
 	if err != nil {
 		return t, err
 	}

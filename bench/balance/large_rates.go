@@ -32,7 +32,7 @@ type rateMesh struct {
 }
 
 func newRateMesh(pops int) *rateMesh {
-	m := &rateMesh{clock: clock{now: start}, network: overlayModel{slowness: 1, isLarge: pops > fanoutLimit}, links: make([][]int, pops)}
+	m := &rateMesh{now: start, network: overlayModel{slowness: 1, isLarge: pops > fanoutLimit}, links: make([][]int, pops)}
 	var names, counters []string
 	for i := range pops {
 		names = append(names, popName(i))

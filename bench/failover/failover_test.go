@@ -37,7 +37,7 @@ func TestTargetsOutlastAPause(t *testing.T) {
 
 func TestOverlappingFirstRequestsAreNoMove(t *testing.T) {
 	visit := func(at time.Duration, backend string) outcome {
-		return outcome{client: client{at: at, visitor: net.IPv4(127, 0, 0, 1)}, took: 10, backend: backend}
+		return outcome{at: at, visitor: net.IPv4(127, 0, 0, 1), took: 10, backend: backend}
 	}
 	settled := []outcome{visit(0, "a"), visit(5, "b"), visit(20, "b")}
 	if moved := countMoved(settled); moved != 0 {

@@ -115,7 +115,7 @@ func newTriangle() (all []*hosts.Host, err error) {
 
 func (w *world) newFarm(name string) *farm {
 	dir := filepath.Join(w.dir, "farm-"+name) // w.dir also has the program "edgeproxy"
-	return &farm{apiPort: hosts.NewPort(), pair: pair{port: hosts.NewPort(), Group: hosts.Group{Dir: dir}}}
+	return &farm{apiPort: hosts.NewPort(), port: hosts.NewPort(), Dir: dir}
 }
 
 // startFarm starts the servers, and a proxy on each host. balancer is "edgeproxy", or an algorithm of HAProxy.

@@ -142,7 +142,7 @@ func TestAgentSecondSignal(t *testing.T) {
 			_, _ = w.Write([]byte(`{"ttl_secs":60}`))
 		}))
 		b := harness.StartBackend(t, "sa-1", "sa")
-		a := harness.StartAgent(t, b, []*harness.POP{{PopFile: api.PopFile{API: strings.TrimPrefix(fake.URL, "http://")}}})
+		a := harness.StartAgent(t, b, []*harness.POP{{API: strings.TrimPrefix(fake.URL, "http://")}})
 		harness.Eventually(t, harness.WaitTimeout, func() error { return a.Log.CheckLine("registered") })
 		signal := func() {
 			if err := a.Process.Signal(syscall.SIGTERM); err != nil {

@@ -16,7 +16,7 @@ import (
 // wrote it at ms, in milliseconds of Unix time.
 func (x *lyingPOP) rowFrame(node, id string, seq uint64, ms int64, weight int64) []byte {
 	stamp := crdt.Stamp{Time: crdt.At(ms), Origin: crdt.Origin{Node: node, Epoch: 1}, Seq: seq}
-	rec := crdt.Record{Key: crdt.Key{Table: "backends", PK: crdt.PK(crdt.TextValue(id))}}
+	rec := crdt.Record{Table: "backends", PK: crdt.PK(crdt.TextValue(id))}
 	for _, column := range []struct {
 		name  string
 		value crdt.Value

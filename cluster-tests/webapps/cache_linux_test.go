@@ -6,6 +6,7 @@ import (
 	"bufio"
 	"fmt"
 	"io"
+	"maps"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -236,9 +237,7 @@ func TestCacheKeepsVisitorsApart(t *testing.T) {
 			fmt.Fprint(w, r.RequestURI)
 			return
 		}
-		for name, values := range h {
-			w.Header()[name] = values
-		}
+		maps.Copy(w.Header(), h)
 		if w.Header().Set("Etag", `"`+r.Header.Get("Cookie")+`"`); r.Header.Get("If-None-Match") == w.Header().Get("Etag") {
 			w.WriteHeader(http.StatusNotModified)
 			return

@@ -4,6 +4,7 @@ package webapps
 
 import (
 	"fmt"
+	"maps"
 	"net/http"
 	"os/exec"
 	"path/filepath"
@@ -73,9 +74,7 @@ func TestCacheInFrontSharesNoClosedPath(t *testing.T) {
 	needs.Declare(t, needs.Root, needs.Debian("nginx-light"))
 	s := startSite(t, 1)
 	s.serveHandler("www", func(w http.ResponseWriter, r *http.Request) {
-		for name, values := range r.URL.Query() {
-			w.Header()[name] = values
-		}
+		maps.Copy(w.Header(), r.URL.Query())
 	})
 	const office, stranger = "127.99.1.1", "127.99.2.1"
 	s.addUser("www", "/team", "team")

@@ -47,7 +47,7 @@ type dnsQuery struct {
 }
 
 func newDNSQuery(c *cli) *cobra.Command {
-	q := &dnsQuery{target: target{cli: c}}
+	q := &dnsQuery{cli: c}
 	cmd := &cobra.Command{
 		Use:   "query NAME [TYPE]",
 		Short: "Look up a DNS name, as dig does",

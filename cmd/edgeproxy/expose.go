@@ -35,7 +35,7 @@ type exposed struct {
 }
 
 func newExpose(c *cli) *cobra.Command {
-	e := &exposeCommand{target: target{cli: c}}
+	e := &exposeCommand{cli: c}
 	cmd := &cobra.Command{
 		Use:        "expose ADDRESS|DIRECTORY",
 		SuggestFor: []string{"publish", "reverse-proxy", "file-server"},

@@ -20,8 +20,8 @@ func busy(pops, backends int) api.Load {
 	}
 	for i := range backends {
 		l.Backends = append(l.Backends, api.BackendLoad{
-			Backend: api.Backend{ID: fmt.Sprintf("b-%02d", i), App: "a", Region: "sa", State: "up", Connections: int64(i), HardLimit: 100},
-			ByPOP:   map[string]int64{"sa-1": int64(i), "us-1": 0}, Headroom: new(100 - int64(i)),
+			ID: fmt.Sprintf("b-%02d", i), App: "a", Region: "sa", State: "up", Connections: int64(i), HardLimit: 100,
+			ByPOP: map[string]int64{"sa-1": int64(i), "us-1": 0}, Headroom: new(100 - int64(i)),
 		})
 	}
 	return l

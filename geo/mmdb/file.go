@@ -67,8 +67,7 @@ func readRegular(path string) ([]byte, os.FileInfo, error) {
 
 // withoutPath returns err without the operation and the path, because the caller adds the path.
 func withoutPath(err error) error {
-	var path *fs.PathError
-	if errors.As(err, &path) {
+	if path, ok := errors.AsType[*fs.PathError](err); ok {
 		return path.Err
 	}
 	return err

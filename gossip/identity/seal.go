@@ -19,6 +19,7 @@ func Seal(to ed25519.PublicKey, secret []byte) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot encrypt a secret with the identity key of the receiving POP: %w", err)
 	}
+	//lint:ignore SA1019 age wants post-quantum keys, but POPs know each other only by their Ed25519 keys
 	recipient, err := agessh.NewEd25519Recipient(key)
 	if err != nil {
 		return nil, fmt.Errorf("cannot encrypt a secret with the identity key of the receiving POP: %w", err)

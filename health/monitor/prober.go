@@ -141,7 +141,7 @@ type HomeResult struct {
 
 // CheckHome asks the backends that visitors of a page would get, until one passes.
 func (p *Prober) CheckHome(ctx context.Context, page Page) HomeResult {
-	result := HomeResult{Reply: Reply{Outcome: outcome.ConnectFailed}}
+	result := HomeResult{Outcome: outcome.ConnectFailed}
 	fallback := p.router.Snapshot().Service(page.App).Fallback
 	for _, b := range p.router.Usable(page.App, maxHomeBackends, time.Now()) {
 		hasFailed := result.Outcome != outcome.ConnectFailed
@@ -177,7 +177,7 @@ func endpointOf(b *mesh.Backend) string {
 // stateLocked returns the state of a backend, and creates it if needed.
 func (p *Prober) stateLocked(b *mesh.Backend) *probed {
 	if state, endpoint := p.backends[b.ID], endpointOf(b); state == nil || state.Endpoint != endpoint {
-		p.backends[b.ID] = &probed{Record: Record{Endpoint: endpoint}}
+		p.backends[b.ID] = &probed{Endpoint: endpoint}
 	}
 	return p.backends[b.ID]
 }

@@ -229,7 +229,7 @@ func (s *shop) visitAt(a *app, who byte, path string) int {
 		doubt(false)
 	case code < 400:
 		s.clients.Of("shop").AddAt(outcome.Served, wait)
-		s.clients.Of("shop").Site.Add(&outcome.Visit{Symptom: outcome.Symptom{Status: code, App: b.App}, Time: began, Took: time.Since(began),
+		s.clients.Of("shop").Site.Add(&outcome.Visit{Status: code, App: b.App, Time: began, Took: time.Since(began),
 			Host: "shop.test", Method: "GET", Path: path, IsHome: path == "/"})
 		if path == "/" && outcome.IsRedirect(code) {
 			s.tracker.Redirected(slot)

@@ -33,7 +33,7 @@ func PassedHeaders(snap *mesh.Snapshot, byApp map[string][]string) map[string][]
 // forwardingDecisions returns a decision for / and for each route of a site, unless the POP responds there itself.
 func forwardingDecisions(site *mesh.Service) (all []httproute.Decision) {
 	table := httproute.NewTable(site.Routes)
-	for _, r := range append(httproute.List{{Pattern: httproute.Pattern{Path: "/"}}}, site.Routes...) {
+	for _, r := range append(httproute.List{{Path: "/"}}, site.Routes...) {
 		sample := r.Sample()
 		if !r.Exact && r.Endings == "" {
 			sample = path.Join(sample, "*") // no exact route has that path

@@ -29,8 +29,8 @@ var errInvalidID = errors.New(`the value is not an event id such as "sa-1f2e3d4c
 // numbers are only written differently.
 func ParseID(text string) (ID, error) {
 	invalid := len(text) > maxIDBytes || !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl)
-	rest, arrival, ok := cutLast(text)
-	node, epoch, ok2 := cutLast(rest)
+	rest, arrival, ok := strings.CutLast(text, "/")
+	node, epoch, ok2 := strings.CutLast(rest, "/")
 	if invalid || !ok || !ok2 || node == "" {
 		return ID{}, errInvalidID
 	}
@@ -42,13 +42,4 @@ func ParseID(text string) (ID, error) {
 		return ID{}, errInvalidID
 	}
 	return id, nil
-}
-
-// cutLast splits s at the last slash.
-func cutLast(s string) (before, after string, found bool) {
-	i := strings.LastIndexByte(s, '/')
-	if i < 0 {
-		return s, "", false
-	}
-	return s[:i], s[i+1:], true
 }

@@ -78,7 +78,7 @@ func (w *world) until(seconds int, holds func() bool) bool {
 					w.fault(&v)
 				}
 				if v.Method != "" && w.IntN(3) == 0 {
-					w.site.Add(&outcome.Visit{Symptom: outcome.Symptom{Outcome: outcome.Handshake}, Time: w.now, Client: v.Client, Host: v.Host})
+					w.site.Add(&outcome.Visit{Outcome: outcome.Handshake, Time: w.now, Client: v.Client, Host: v.Host})
 				}
 				w.site.Add(&v)
 			}

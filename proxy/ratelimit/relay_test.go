@@ -10,7 +10,7 @@ import (
 
 func TestOnlyNewAndValidEntriesAreRelayed(t *testing.T) {
 	now, client := time.Unix(1e9, 0), netip.MustParseAddr("192.0.2.1")
-	limit := SiteLimit{App: "web", RateLimit: httproute.RateLimit{Route: "/", Requests: 1, Period: time.Hour, Ban: time.Hour}}
+	limit := SiteLimit{App: "web", Route: "/", Requests: 1, Period: time.Hour, Ban: time.Hour}
 	at := func(d time.Duration) meshMillis { return meshMillis(now.Add(d).UnixMilli()) }
 	ban := func(l SiteLimit, d time.Duration) Report {
 		return Report{Limits: []LimitReport{{SiteLimit: l, Bans: map[netip.Addr]meshMillis{client: at(d)}}}}
@@ -62,7 +62,7 @@ func TestOnlyNewAndValidEntriesAreRelayed(t *testing.T) {
 
 func TestCounterAnnouncesOnlyHalfEmptyBuckets(t *testing.T) {
 	now := time.Unix(1e9, 0)
-	limit := SiteLimit{App: "web", RateLimit: httproute.RateLimit{Route: "/", Requests: 16, Period: time.Hour}}
+	limit := SiteLimit{App: "web", Route: "/", Requests: 16, Period: time.Hour}
 	known, request := map[SiteLimit]bool{limit: true}, Request{App: "web", Client: netip.MustParseAddr("192.0.2.1")}
 	tables := map[string]*Table{}
 	for _, name := range []string{"counter", "a", "b"} {

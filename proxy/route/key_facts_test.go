@@ -14,7 +14,7 @@ import (
 // learn gives room 0 the binding of another POP.
 func (p *keyedPOP) learn(backend string, at time.Time) {
 	b := affinity.Binding{Backend: backend, Rank: at.UnixMilli(), LastUse: p.now.UnixNano()}
-	p.keys.Merge(affinity.Entry{Key: affinity.Key{Service: "web", Hash: roomQuery(0).Key}, Binding: b}, p.now)
+	p.keys.Merge(affinity.Entry{Service: "web", Hash: roomQuery(0).Key, Binding: b}, p.now)
 }
 
 func TestKeyLeavesAMissingBackendOnlyIfThatHasGone(t *testing.T) {

@@ -2,6 +2,7 @@ package route
 
 import (
 	"fmt"
+	"maps"
 	"testing"
 	"time"
 
@@ -101,9 +102,7 @@ func TestReporter(t *testing.T) {
 		if round == 0 && (len(got.Counts) != 8 || got.Counts["b19"] != 119 || got.Counts["b12"] != 112) {
 			t.Errorf("first %v", got.Counts)
 		}
-		for id, n := range got.Counts {
-			told[id] = n
-		}
+		maps.Copy(told, got.Counts)
 		now = now.Add(ReportEvery)
 	}
 	if len(told) != 20 {

@@ -50,7 +50,7 @@ func benchmarkConfigure(b *testing.B, d *pop, n int, f func() error) {
 		}
 		var removals []wg.Change
 		for _, p := range peers {
-			removals = append(removals, wg.Change{Peer: wg.Peer{Key: p.Key}, Remove: true})
+			removals = append(removals, wg.Change{Key: p.Key, Remove: true})
 		}
 		if err := d.Configure(removals); err != nil {
 			b.Fatal(err)

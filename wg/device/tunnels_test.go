@@ -220,8 +220,8 @@ func testRoamingIsKept(t *testing.T, configure func(*Config)) {
 		}
 	}
 	// A partial change does not create a peer, and removing an unknown one is no error.
-	partial := wg.Change{Peer: wg.Peer{Key: newKeys(t).public, Endpoint: b.endpoint()}, NewEndpoint: true}
-	removal := wg.Change{Peer: wg.Peer{Key: newKeys(t).public}, Remove: true}
+	partial := wg.Change{Key: newKeys(t).public, Endpoint: b.endpoint(), NewEndpoint: true}
+	removal := wg.Change{Key: newKeys(t).public, Remove: true}
 	if err := a.Configure([]wg.Change{partial, removal}); err != nil {
 		t.Fatal(err)
 	}

@@ -27,8 +27,8 @@ func TestEncodeChanges(t *testing.T) {
 		{"new", wg.Change{Peer: peer, NewEndpoint: true, NewAllowedIPs: true, NewKeepalive: true}, hex +
 			"endpoint=192.0.2.1:51820\nreplace_allowed_ips=true\nallowed_ip=10.50.0.7/32\nallowed_ip=fd50::7/128\npersistent_keepalive_interval=25\n"},
 		{"endpoint only", wg.Change{Peer: peer, NewEndpoint: true}, hex + "update_only=true\nendpoint=192.0.2.1:51820\n"},
-		{"addresses only", wg.Change{Peer: wg.Peer{Key: key}, NewAllowedIPs: true}, hex + "update_only=true\nreplace_allowed_ips=true\n"},
-		{"keepalive off", wg.Change{Peer: wg.Peer{Key: key}, NewKeepalive: true}, hex + "update_only=true\npersistent_keepalive_interval=0\n"},
+		{"addresses only", wg.Change{Key: key, NewAllowedIPs: true}, hex + "update_only=true\nreplace_allowed_ips=true\n"},
+		{"keepalive off", wg.Change{Key: key, NewKeepalive: true}, hex + "update_only=true\npersistent_keepalive_interval=0\n"},
 		{"gone", wg.Change{Peer: peer, Remove: true, NewEndpoint: true}, hex + "update_only=true\nremove=true\n"},
 	} {
 		if got := encodeChanges([]wg.Change{c.change}); got != c.want {

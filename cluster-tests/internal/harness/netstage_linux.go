@@ -48,8 +48,8 @@ func NewNamespaces(t testing.TB, seed uint64, disks bool) *Namespaces {
 	l := newLinks(seed)
 	subnet := subnetOf(n)
 	s := &Namespaces{
-		Processes: Processes{t: t, links: l, Host: subnet + ".254", disks: disks},
-		fabric:    newFabric(t, l, subnet), first: 100 * n,
+		t: t, links: l, Host: subnet + ".254", disks: disks,
+		fabric: newFabric(t, l, subnet), first: 100 * n,
 	}
 	if err := s.fabric.addPort("", fmt.Sprintf("ep%d.%d", pid%100000, n), -1, netip.MustParseAddr(s.Host)); err != nil {
 		t.Fatal(err)

@@ -20,7 +20,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
@@ -39,7 +38,7 @@ func EachRelay(t *testing.T, test func(t *testing.T, relay string)) {
 
 // ClientsOf returns a POP whose clients connect to addr, such as the address of
 // a service. It has nothing else.
-func ClientsOf(addr string) *POP { return &POP{PopFile: api.PopFile{Listen: addr}} }
+func ClientsOf(addr string) *POP { return &POP{Listen: addr} }
 
 // WithApp returns the row with another app.
 func (r Row) WithApp(app string) Row {

@@ -38,7 +38,7 @@ func (w *deadlineRecorder) SetReadDeadline(t time.Time) error {
 func warn(feed *events.Feed, apps ...string) {
 	var all []api.AppWarning
 	for _, app := range apps {
-		all = append(all, api.AppWarning{App: app, Warning: api.Warning{Subject: app}})
+		all = append(all, api.AppWarning{App: app, Subject: app})
 	}
 	feed.SetWarnings(all, time.Now())
 }

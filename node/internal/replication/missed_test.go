@@ -9,7 +9,7 @@ import (
 func TestOnlyHarmlessWritesMayBeMissed(t *testing.T) {
 	peer := crdt.Origin{Node: "us"}
 	write := func(table string, from, to uint64) crdt.Delta {
-		return crdt.Delta{Ranges: []crdt.Range{{Origin: peer, From: from, To: to}}, Records: []crdt.Record{{Key: crdt.Key{Table: table}}}}
+		return crdt.Delta{Ranges: []crdt.Range{{Origin: peer, From: from, To: to}}, Records: []crdt.Record{{Table: table}}}
 	}
 	heartbeat := write("registrations", 5, 6)
 	for name, c := range map[string]struct {

@@ -97,8 +97,8 @@ func (s *failureStore) Unstored() []string {
 // addresses of clients, which the role read must not see.
 func subject(k crdt.Key) string {
 	table, id, _ := strings.Cut(strings.TrimPrefix(shortName(k), sqlite.Options.Name+"/"), "/")
-	if last := strings.LastIndex(id, "/"); k.Table == sqlite.Options.Name && last >= 0 {
-		id = id[:last] // without the name of the option
+	if k.Table == sqlite.Options.Name {
+		id, _, _ = strings.CutLast(id, "/") // without the name of the option
 	}
 	if table == sqlite.Services.Name || table == sqlite.Backends.Name {
 		return strings.TrimSuffix(table, "s") + " " + id

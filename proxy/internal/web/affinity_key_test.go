@@ -18,7 +18,7 @@ func TestRequestWaitsWhileItsKeyIsProvisional(t *testing.T) {
 			keys.Propose(room, "a", delay, now)
 			done := p.start(visitor, enter)
 			if losesToB {
-				keys.Merge(affinity.Entry{Key: room, Binding: affinity.Binding{Backend: "b", Rank: -now.UnixMilli(), LastUse: now.UnixNano()}}, now)
+				keys.Merge(affinity.Entry{Key: room, Backend: "b", Rank: -now.UnixMilli(), LastUse: now.UnixNano()}, now)
 			}
 			p.expect(done, result{200, losesToB, delay})
 			p.expect(p.start(visitor, enter), result{status: 200, isFar: losesToB})

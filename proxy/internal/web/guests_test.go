@@ -15,8 +15,8 @@ func TestGuestNamesItsBackendOnlyIfItIsBound(t *testing.T) {
 	server := &Server{cfg: Config{Overdue: new(overdue.Monitor)}}
 	server.Configure(Settings{ConnectTimeout: time.Second})
 	request := &http.Request{Method: http.MethodPost}
-	x := &outbound{inbound: inbound{server: server, site: &Site{server: server}, client: new(Client), request: request},
-		reservation: reservation{choice: route.Choice{Backend: &mesh.Backend{ID: "web-1", App: "web"}}}}
+	x := &outbound{server: server, site: &Site{server: server}, client: new(Client), request: request,
+		choice: route.Choice{Backend: &mesh.Backend{ID: "web-1", App: "web"}}}
 	for binding, want := range map[regional.Binding]struct {
 		backend string
 		mayMove bool

@@ -29,7 +29,7 @@ type shop struct {
 func withShop(t *testing.T, service mesh.Service, test func(*shop)) {
 	inBubble(t, service, "", func(r *rig) {
 		r.affinity.SetTTL(keyTTL)
-		s := &shop{browser: browser{rig: r}}
+		s := &shop{rig: r}
 		r.app = s.respond
 		s.enableOnly("a", "b", "c")
 		test(s)

@@ -220,7 +220,7 @@ func TestFloodSparesOtherServicesAndSessionsInUse(t *testing.T) {
 }
 
 func FuzzDecode(f *testing.F) {
-	f.Add(affinity.Encode([]affinity.Entry{{Key: key("web", 1), Binding: affinity.Binding{Backend: "web-1", Rank: -5, LastUse: t0.UnixNano(), IsAssigned: true, IsDelayed: true}}}, t0))
+	f.Add(affinity.Encode([]affinity.Entry{{Key: key("web", 1), Backend: "web-1", Rank: -5, LastUse: t0.UnixNano(), IsAssigned: true, IsDelayed: true}}, t0))
 	f.Add([]byte("\x03web\x05web-1\x01"))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		var first, second []affinity.Entry

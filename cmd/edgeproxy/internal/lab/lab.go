@@ -162,8 +162,7 @@ type failure struct{ error }
 // failureOf returns the error that has ended the lab, or nil if it has ended normally or was
 // interrupted.
 func failureOf(ctx context.Context) error {
-	var f *failure
-	if errors.As(context.Cause(ctx), &f) {
+	if f, ok := errors.AsType[*failure](context.Cause(ctx)); ok {
 		return f.error
 	}
 	return nil

@@ -46,7 +46,7 @@ var (
 )
 
 // website is a key of services that stands for several options, and is not stored.
-var website = setting{Column: schema.Column{Name: "website", Field: mesh.Tables.Get(sqlite.Services.Name).Option("buffer").Field}, sparse: true}
+var website = setting{Name: "website", Field: mesh.Tables.Get(sqlite.Services.Name).Option("buffer").Field, sparse: true}
 
 // disabledKey is the opposite of the column healthy.
 const disabledKey = "disabled"

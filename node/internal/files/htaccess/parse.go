@@ -67,10 +67,9 @@ var wholeDirectory = regexp.MustCompile(`(?i)^(ifversion|ifmodule\s.*(authz|acce
 
 // begin opens a tag. line lacks its first bracket.
 func (p *parser) begin(line string) {
-	b, inside := p.current(), line
-	if end := strings.LastIndexByte(line, '>'); end >= 0 { // Apache skips the rest
-		inside = line[:end]
-	} else {
+	b := p.current()
+	inside, _, isClosed := strings.CutLast(line, ">") // Apache skips the rest
+	if !isClosed {
 		p.ignoreLine()
 	}
 	b.isPartial = b.isPartial || !wholeDirectory.MatchString(line)

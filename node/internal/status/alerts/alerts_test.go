@@ -55,7 +55,7 @@ func TestFindings(t *testing.T) {
 }
 
 func TestChatsGetShortTextWithoutMentions(t *testing.T) {
-	e := schedule.Event{State: schedule.Begins, Finding: schedule.Finding{Topic: "outage @all", Text: "``` <!here> <a>" + strings.Repeat("é", 900)}}
+	e := schedule.Event{State: schedule.Begins, Topic: "outage @all", Text: "``` <!here> <a>" + strings.Repeat("é", 900)}
 	m := newMessage("ams", true, slices.Repeat([]schedule.Event{e}, 50))
 	if len(m.Text) > 1950 || strings.ContainsAny(m.Text, "@<>`") || !strings.Contains(m.Text, "and 49 more") {
 		t.Errorf("%d bytes: %s", len(m.Text), m.Text)

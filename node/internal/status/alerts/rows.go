@@ -57,8 +57,8 @@ func parseReceiver(row []any) receiver {
 		return strings.ToValidUTF8(s, "?")
 	}
 	after, _ := sqlite.Alerts.Value(row, "after_secs").(int64)
-	r := receiver{urlID: text("url_id"), Alert: api.Alert{Name: text("name"), Format: cmp.Or(text("format"), "json"),
-		Severity: cmp.Or(text("severity"), api.Outage), After: min(max(cmp.Or(after, defaultAfter), minAfter), maxAfter)}}
+	r := receiver{urlID: text("url_id"), Name: text("name"), Format: cmp.Or(text("format"), "json"),
+		Severity: cmp.Or(text("severity"), api.Outage), After: min(max(cmp.Or(after, defaultAfter), minAfter), maxAfter)}
 	for app := range strings.SplitSeq(text("apps"), ",") {
 		if app = strings.TrimSpace(app); app != "" {
 			r.Apps = append(r.Apps, app)

@@ -40,17 +40,17 @@ func (n *night) restart() {
 
 func (n *night) CheckHome(context.Context, monitor.Page) monitor.HomeResult {
 	n.rounds++
-	return monitor.HomeResult{Reply: monitor.Reply{Outcome: n.result, Status: n.status}}
+	return monitor.HomeResult{Outcome: n.result, Status: n.status}
 }
 
 func (n *night) serveHome(site string) {
-	n.apps.Of(site).Site.Add(&outcome.Visit{Symptom: outcome.Symptom{Status: 200, App: "shop"}, Time: n.now, Method: "GET", Path: "/", IsHome: true})
+	n.apps.Of(site).Site.Add(&outcome.Visit{Status: 200, App: "shop", Time: n.now, Method: "GET", Path: "/", IsHome: true})
 }
 
 func (n *night) count(o outcome.Outcome) { n.apps.Of("shop").Add(o, netip.IPv6Loopback()) }
 
 func (n *night) routeHome(service int, setting, value string) {
-	n.snap.Services[service].Routes = httproute.List{{Pattern: httproute.Pattern{Path: "/"}, Settings: map[string][]string{setting: {value}}}}
+	n.snap.Services[service].Routes = httproute.List{{Path: "/", Settings: map[string][]string{setting: {value}}}}
 }
 
 // expect lets time pass, and checks whether the home page is then down.
@@ -157,7 +157,7 @@ func TestLateTickMissesNoFailedVisitor(t *testing.T) {
 }
 
 func (n *night) visit(path string, status int, took time.Duration) {
-	v := outcome.Visit{Symptom: outcome.Symptom{Status: status, App: "shop"}, Time: n.now, Method: "GET", Path: path, IsHome: path == "/", Took: took}
+	v := outcome.Visit{Status: status, App: "shop", Time: n.now, Method: "GET", Path: path, IsHome: path == "/", Took: took}
 	if status >= 500 {
 		v.Outcome, v.Grade = outcome.ServerError, outcome.Broken
 	}

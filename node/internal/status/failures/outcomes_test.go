@@ -224,8 +224,8 @@ func TestBackendIsNamedOnlyIfAnotherServes(t *testing.T) {
 }
 
 func TestOutageOfASiteDoublesNoOtherFailure(t *testing.T) {
-	o := outcome.Outage{Part: outcome.Part{Name: "/api"}, Symptom: outcome.Symptom{Outcome: outcome.ServerError, App: "api"}}
-	sites := map[string]outcome.Verdict{"web": {Outages: []outcome.Outage{o, {Part: outcome.Part{Name: "/api/v1"}}, {}}}}
+	o := outcome.Outage{Name: "/api", Outcome: outcome.ServerError, App: "api"}
+	sites := map[string]outcome.Verdict{"web": {Outages: []outcome.Outage{o, {Name: "/api/v1"}, {}}}}
 	for app, failing := range map[string]map[string]Failure{"web": {}, "api": {"api": {Reason: "http_error"}}} {
 		if (report{failing: failing}).addOutages(sites, new(mesh.Snapshot), time.Now()); len(failing) != 1 || failing[app].Where != "/api" {
 			t.Errorf("want only %s, got %+v", app, failing)

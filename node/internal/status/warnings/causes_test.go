@@ -59,13 +59,13 @@ var causes = map[string]func(*fakePOP){
 		p.facts.Overloads = map[string]backlog.Overload{"web": {Waiting: 3, Lasted: longQueue}}
 	},
 	"affinity-keeps-clients-waiting": func(p *fakePOP) {
-		p.facts.Queues = []route.Crowd{{BoundWait: route.BoundWait{Service: "web"}, Busy: "a", Idle: "b", AtBusy: 20}}
+		p.facts.Queues = []route.Crowd{{Service: "web", Busy: "a", Idle: "b", AtBusy: 20}}
 	},
 	"requests-wait": func(p *fakePOP) {
 		p.facts.Requests = map[string]proxy.RequestStats{"web": {Waiting: 3, WaitingSince: time.Now().Add(-longQueue)}}
 	},
 	"backends-lost-by-a-change": func(p *fakePOP) {
-		p.facts.Losses = []api.AppWarning{{App: "web", Lost: 3, Warning: api.Warning{Text: "lost"}}}
+		p.facts.Losses = []api.AppWarning{{App: "web", Lost: 3, Text: "lost"}}
 	},
 	"several-primaries": func(p *fakePOP) {
 		p.addService("db", ":5432", "checks", "primary")

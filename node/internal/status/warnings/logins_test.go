@@ -70,7 +70,7 @@ func TestOutageOfALoginServerNamesItsSites(t *testing.T) {
 func TestWatchersLearnHowManyBackendsALoginServerHasLost(t *testing.T) {
 	p, _ := twoPOPs()
 	p.addService("web", ":80", "http", "1.1", "restrict_routes", "/ forward_auth=sso/")
-	p.facts.Losses = []api.AppWarning{{App: "sso", Lost: 3, Warning: api.Warning{Text: "lost"}}}
+	p.facts.Losses = []api.AppWarning{{App: "sso", Lost: 3, Text: "lost"}}
 	if events := forWatchers(p.list(), p.facts.Losses); !slices.ContainsFunc(events, func(e api.AppWarning) bool { return e.Lost == 3 }) {
 		t.Errorf("got %+v", events)
 	}

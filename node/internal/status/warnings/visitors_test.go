@@ -71,7 +71,7 @@ func TestEffectAndCausesOfAnOutageKeepTheirIDsInOneGroup(t *testing.T) {
 	us.addBackend("a", "blue")
 	us.failing = []failures.Failure{{App: "web", Status: 429}}
 	us.apps = map[string]monitor.App{"blue": {Down: []string{"a"}}, "db": {Down: []string{"b"}}, "mail": {Serving: 1, Down: []string{"c"}}}
-	us.facts.RateLimits = []ratelimit.Finding{{SiteLimit: ratelimit.SiteLimit{App: "web"}}}
+	us.facts.RateLimits = []ratelimit.Finding{{App: "web"}}
 	us.facts.Conflicts = map[string][]string{"web": {"routes"}}
 	got := ""
 	for _, w := range us.list() {

@@ -140,7 +140,7 @@ func (r *receiver) beginnings() (events []Event) {
 func (r *receiver) endings(now time.Time) (events []Event) {
 	for topic, e := range r.page.Topics {
 		if e.Open && min(now.Sub(e.Seen), r.uptime) > calm*r.After<<min(e.Relapses, maxRelapses) {
-			events = append(events, Event{State: Ends, Finding: Finding{Topic: topic}, LastSeen: e.Seen})
+			events = append(events, Event{State: Ends, Topic: topic, LastSeen: e.Seen})
 		}
 	}
 	return events
