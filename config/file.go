@@ -6,7 +6,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/edgeproxy/edgeproxy/internal/yamldoc"
-	"go.yaml.in/yaml/v4"
+	"go.yaml.in/yaml/v3"
 )
 
 // anchorName matches a name in an error of the YAML parser. It may be a secret that begins with * and lacks its quotes.

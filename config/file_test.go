@@ -77,6 +77,15 @@ func TestFilesWithNothingInThem(t *testing.T) {
 	}
 }
 
+// TestLaxYAMLIsAccepted: a strict parser refuses these, and the POP would then not start.
+func TestLaxYAMLIsAccepted(t *testing.T) {
+	for _, yaml := range []string{`region: "us"#near`, "trusted_proxies: [10.0.0.0/8]#ours", "trusted_proxies: [fd00::]"} {
+		if _, _, err := load(t, yaml, nil); err != nil {
+			t.Errorf("%q: %v", yaml, err)
+		}
+	}
+}
+
 func TestMissingFile(t *testing.T) {
 	_, _, err := load(t, "", []string{"--config", "/nowhere.yaml"}, "EDGEPROXY_REGION=!")
 	for _, part := range []string{"--config", "/nowhere.yaml", "does not exist", "EDGEPROXY_REGION"} {

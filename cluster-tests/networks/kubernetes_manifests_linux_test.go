@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
-	"go.yaml.in/yaml/v4"
+	"go.yaml.in/yaml/v3"
 )
 
 // kubeObject has those fields of a ConfigMap, a Service and a StatefulSet that kubeCluster follows.

@@ -5,7 +5,7 @@ import (
 	"encoding/json"
 	"fmt"
 
-	"go.yaml.in/yaml/v4"
+	"go.yaml.in/yaml/v3"
 )
 
 // jsonReader makes nodes of valid JSON. The YAML parser refuses some of it, such as \/ and surrogate pairs.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"go.yaml.in/yaml/v4"
+	"go.yaml.in/yaml/v3"
 )
 
 // Regions has the region of each POP of the mesh, by name. It is empty without a daemon.

@@ -12,7 +12,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/tables"
 	"github.com/edgeproxy/edgeproxy/node/internal/tables/defaultapps"
-	"go.yaml.in/yaml/v4"
+	"go.yaml.in/yaml/v3"
 )
 
 // defaultAppsKey is the section that lists the apps of the default listener. Its entries are names, and have no keys.

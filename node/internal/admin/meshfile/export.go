@@ -6,10 +6,11 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/schema"
-	"go.yaml.in/yaml/v4"
+	"go.yaml.in/yaml/v3"
 )
 
 // exportMark is the first line of the exports of all versions.
@@ -162,10 +163,16 @@ func scalar(value any) *yaml.Node {
 
 // writeIndented writes one entry. The encoder would keep all events of a whole file in memory.
 func writeIndented(out *bytes.Buffer, n *yaml.Node) error {
-	text, err := yaml.Dump(n, yaml.WithV3Defaults(), yaml.WithIndent(2), yaml.WithLineWidth(-1)) // a value stays on its line
-	for line := range bytes.Lines(text) {
+	var text strings.Builder
+	enc := yaml.NewEncoder(&text)
+	enc.SetIndent(2)
+	if err := enc.Encode(n); err != nil {
+		return err
+	}
+	err := enc.Close()
+	for line := range strings.Lines(text.String()) {
 		out.WriteString("  ")
-		out.Write(line)
+		out.WriteString(line)
 	}
 	return err
 }

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/internal/human"
-	"go.yaml.in/yaml/v4"
+	"go.yaml.in/yaml/v3"
 )
 
 // ExportShort is like Export, but names the keys as the flags and leaves out what Plan derives.
