@@ -100,7 +100,8 @@ func TestWrongLengthOfAnHTTP2RequestIsRefused(t *testing.T) {
 	for _, c := range []struct{ lengths, body, status string }{
 		{"2", "ab", "200"}, {"2|2", "ab", "200"}, {"0", "", "200"},
 		{"", "ab", "400"}, {"+2", "ab", "400"},
-		{"2", "", "PROTOCOL_ERROR"}, {"2|3", "ab", "PROTOCOL_ERROR"}, {"0|2", "", "PROTOCOL_ERROR"}, // net/http resets the stream
+		// net/http resets these streams:
+		{"2", "", "PROTOCOL_ERROR"}, {"2|3", "ab", "PROTOCOL_ERROR"}, {"2|02", "ab", "PROTOCOL_ERROR"}, {"0|2", "", "PROTOCOL_ERROR"},
 	} {
 		var block bytes.Buffer
 		fields := hpack.NewEncoder(&block)

@@ -373,7 +373,8 @@ func TestServiceIdleTimeout(t *testing.T) {
 	for _, impl := range implementations {
 		t.Run(impl.name, func(t *testing.T) {
 			b := newBackend(t, echo)
-			r := startServices(t, impl, setup{LingerTimeout: 100 * time.Millisecond, targets: b.targets()}, mesh.Service{Mode: mesh.TCP, IdleTimeout: 300 * time.Millisecond})
+			service := mesh.Service{Mode: mesh.TCP, IdleTimeout: 300 * time.Millisecond}
+			r := startServices(t, impl, setup{LingerTimeout: 100 * time.Millisecond, targets: b.targets()}, service)
 			began := time.Now()
 			c := dial(t, r.addr)
 			if n, err := io.Copy(io.Discard, c); n != 0 || err != nil {

@@ -94,7 +94,9 @@ func describeTable(ctx context.Context, c *conn, table Table) (*replicatedTable,
 			continue
 		}
 		f := field{name: strings.ToLower(name), quoted: quoteName(name), affinity: affinityOf(kind)}
-		if probe := (crdt.Record{Table: table.Name, PK: crdt.PK(crdt.TextValue("")), Cells: []crdt.Cell{{Column: f.name, Stamp: crdt.Stamp{Time: 1, Origin: crdt.Origin{Node: "n"}, Seq: 1}}}}); probe.Check() != nil {
+		cell := crdt.Cell{Column: f.name, Stamp: crdt.Stamp{Time: 1, Origin: crdt.Origin{Node: "n"}, Seq: 1}}
+		probe := crdt.Record{Table: table.Name, PK: crdt.PK(crdt.TextValue("")), Cells: []crdt.Cell{cell}}
+		if probe.Check() != nil {
 			continue // no peer accepts this name
 		}
 		if preset.Valid {

@@ -38,7 +38,7 @@ func openStreams(t *testing.T, protocols *http.Protocols) map[string]stream {
 	clientEnd, serverEnd := net.Pipe()
 	t.Cleanup(func() {
 		clientEnd.Close()
-		time.Sleep(time.Second) // the server lingers after a body that was not read to its end
+		time.Sleep(time.Second) // virtual time, in which the server lingers after a body that was not read to its end
 	})
 	upload, toUpload := io.Pipe()
 	download, toDownload := io.Pipe()
