@@ -20,6 +20,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/registry"
 	"github.com/edgeproxy/edgeproxy/node/internal/replication"
 	"github.com/edgeproxy/edgeproxy/node/internal/replication/pops"
+	"github.com/edgeproxy/edgeproxy/node/internal/sleepers"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/alerts"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/connections"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/events"
@@ -142,6 +143,7 @@ type parts struct {
 	confirmer      *datalayer.Confirmer
 	purges         *meshwide.Purges
 	pops           *pops.POPs
+	sleepers       *sleepers.Sleepers
 
 	prober      *monitor.Prober
 	queues      monitor.Queues
@@ -178,6 +180,7 @@ func newParts(p *proxyParts) *parts {
 		confirmer:      datalayer.NewConfirmer(&p.db, exchange, catchUp),
 		purges:         meshwide.NewPurges(purgesCfg, exchange, p.log),
 		pops:           pops.New(popsCfg, &p.db, p.router, p.log),
+		sleepers:       sleepers.New(p.router, exchange, &p.db, p.logOf("sleepers")),
 		keeper:         failures.NewKeeper(outcomes, prober, cfg.DBPath+".visits", exchange, &p.db),
 		losses:         losses.New(p.router, p.health, p.recentChanges),
 		connections:    connections.New(self, p.server, p.router, p.health, exchange, &p.drainingProcesses, &p.db, p.popTraffic, p.log),

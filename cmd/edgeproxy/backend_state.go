@@ -20,7 +20,8 @@ func newStateCommands(t *target) []*cobra.Command {
 If the command fails for one ID, it still changes the other backends.
 
 With --wait it first waits until the backends pass a new health check from
-every POP, so that a server that is still starting gets no clients.`,
+every POP, so that a server that is still starting gets no clients. A backend
+that is asleep is started, and the command shows for how long it has waited.`,
 		Example: `  edgeproxy backend enable sa-node-1 sa-node-2
   edgeproxy backend enable sa-node-1 --wait 60s
   sqlite3 -cmd '.timeout 5000' routing.db "UPDATE backends SET healthy=1 WHERE region='sa'"`,

@@ -30,7 +30,8 @@ func newUpgrade(c *cli) *cobra.Command {
 new process takes over the database, the mesh membership and the listeners. No
 client is refused. Open connections continue in the old process until they end,
 or for --upgrade-drain-secs, and they still count as load. Several old processes
-can drain at the same time.
+can drain at the same time. If clients wait for a sleeping backend, the upgrade
+first waits up to 60 s for them.
 
 If the new process cannot read its settings, nothing changes. If it fails later,
 the previous binary takes over again. SIGUSR2 also starts an upgrade, and the
@@ -44,9 +45,13 @@ cannot upgrade: restart it instead.` + runningHelp,
 			var before api.Status
 			var up api.Upgrade
 			if err := t.callPOP(cmd, func(ctx context.Context, pop *api.Client) (err error) {
-				if before, err = pop.Status(ctx); err == nil {
-					up, err = pop.Upgrade(ctx)
+				if before, err = pop.Status(ctx); err != nil {
+					return err
 				}
+				if n := before.AwaitingStart; n > 0 {
+					t.cli.printStderr(fmt.Sprintf("waiting up to 60 s until a sleeping backend has started for %s of this POP", plural(int(n), "client")))
+				}
+				up, err = pop.Upgrade(ctx)
 				return err
 			}); err != nil {
 				return err

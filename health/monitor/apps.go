@@ -13,7 +13,7 @@ import (
 // App is the state of an app's backends. Those that an operator has taken out of use do not count,
 // nor do those that are down because of their role in a database.
 type App struct {
-	Serving int
+	Serving int       // with those that sleep
 	Down    []string  // ids, each with the reason in brackets
 	Answers bool      // one of these has answered its HTTP check, with a wrong status
 	Since   time.Time // when the first of these went down by health checks; zero if none did
@@ -37,7 +37,7 @@ func (m *Monitor) Apps(now time.Time) map[string]App {
 	return apps
 }
 
-var failsByAgent = mesh.NewCondition(func(b *mesh.Backend) bool { return b.Expired || b.Failing() })
+var failsByAgent = mesh.NewCondition(func(b *mesh.Backend) bool { return b.Expired || b.Failing() && !b.Sleeps() })
 
 // App returns the state of one app.
 func (m *Monitor) App(name string, now time.Time) (a App) {
@@ -47,7 +47,7 @@ func (m *Monitor) App(name string, now time.Time) (a App) {
 			continue
 		}
 		switch _, _, why := m.router.Load(b, now); why {
-		case route.Included, route.Full:
+		case route.Included, route.Full, route.Asleep, route.Starting:
 			a.Serving++
 		default:
 			if why == route.Down && b.Checks != "" && m.hasOtherRole(snap, b) {

@@ -141,6 +141,9 @@ type HomeResult struct {
 
 // CheckHome asks the backends that visitors of a page would get, until one passes.
 func (p *Prober) CheckHome(ctx context.Context, page Page) HomeResult {
+	if p.router.Sleeps(page.App) {
+		return HomeResult{IsOff: true}
+	}
 	result := HomeResult{Outcome: outcome.ConnectFailed}
 	fallback := p.router.Snapshot().Service(page.App).Fallback
 	for _, b := range p.router.Usable(page.App, maxHomeBackends, time.Now()) {

@@ -60,11 +60,15 @@ func appendFields(b []byte, r *Request) []byte {
 		b = binary.AppendUvarint(appendText(appendText(b, try.Backend, maxName), try.Cause, maxText), uint64(try.Took.micros()))
 	}
 	b = appendText(b, r.User, maxText)
-	if r.Home == "" && r.Match == "" { // most requests have neither, and a reader takes missing fields for zero
+	if r.Home == "" && r.Match == "" && !r.AwaitedStart { // most requests have none of them, and a reader takes missing fields for zero
 		return b
 	}
 	b = binary.AppendUvarint(appendText(b, r.Home, maxName), uint64(r.AtHome.micros()))
-	return appendText(b, r.Match, maxName)
+	b = appendText(b, r.Match, maxName)
+	if r.AwaitedStart {
+		return append(b, 1)
+	}
+	return b
 }
 
 // names returns the short texts in the order of a record.
@@ -93,6 +97,7 @@ func (rec record) decode(r *Request) {
 		r.GivenUp = append(r.GivenUp, Try{Backend: f.text(), Cause: Escape(f.text()), Took: f.millis()})
 	}
 	r.User, r.Home, r.AtHome, r.Match = f.text(), f.text(), f.millis(), f.text()
+	r.AwaitedStart = f.number() == 1
 }
 
 // fieldReader reads the fields of a record. After their end it returns zero values.

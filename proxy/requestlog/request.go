@@ -48,6 +48,8 @@ type Request struct {
 	AtHome    Millis `json:"wait_home_ms,omitempty"` // the part of ForPlace that it has spent at Home, or at homes that had no slot
 	ForApp    Millis `json:"wait_app_ms"`
 	Stream    Millis `json:"stream_ms,omitempty"` // how long a WebSocket, an event stream or a gRPC call went on after Took
+
+	AwaitedStart bool `json:"awaited_start,omitempty"` // ForPlace has the wait for a sleeping backend
 }
 
 // Try is a backend that was given up.

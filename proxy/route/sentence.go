@@ -100,10 +100,31 @@ func (e *Explanation) decision() string {
 		if e.Split != "" && e.Candidates[0].Excluded == Closed { // Split has the cause
 			return from + " cannot be served."
 		}
+		if sleeper := e.describeSleeper(); sleeper != "" {
+			return fmt.Sprintf("%s has to wait for a %s: %s.", from, which, sleeper)
+		}
 		if e.Travel != "" {
 			return fmt.Sprintf("%s has to wait for a %s.", from, which)
 		}
 		return fmt.Sprintf("%s cannot be served: no %s takes new connections.", from, which)
 	}
 	return fmt.Sprintf("%s goes to %s: %s.", from, chosen, e.Reason) // of a newer POP
+}
+
+// describeSleeper names the backend that starts, or else the one that a waiting client would start. It returns "" if none sleeps.
+func (e *Explanation) describeSleeper() string {
+	var asleep []Candidate
+	for _, c := range e.Candidates {
+		if c.Excluded == Starting {
+			return c.ID + " is starting"
+		}
+		if c.Excluded == Asleep {
+			asleep = append(asleep, c)
+		}
+	}
+	if len(asleep) == 0 {
+		return ""
+	}
+	first := slices.MinFunc(asleep, func(a, b Candidate) int { return cmp.Or(cmp.Compare(b.Weight, a.Weight), cmp.Compare(a.ID, b.ID)) })
+	return first.ID + " is asleep, and would start"
 }

@@ -106,6 +106,8 @@ func (a *Admin) exclusionReason(exclusion route.Exclusion, b *mesh.Backend, now 
 	switch {
 	case b == nil:
 		return ""
+	case exclusion == route.Asleep, exclusion == route.Starting:
+		return b.StartFailure()
 	case exclusion == route.Failing && b.Registration != nil:
 		return "its agent reports: " + b.Registration.Failing
 	case exclusion == route.Expired && b.Registration != nil:

@@ -8,6 +8,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/gossip/poplist"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/wake"
 	"github.com/edgeproxy/edgeproxy/node/internal/certs"
 	"github.com/edgeproxy/edgeproxy/node/internal/datalayer"
 	"github.com/edgeproxy/edgeproxy/node/internal/dns"
@@ -18,6 +19,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/registry"
 	"github.com/edgeproxy/edgeproxy/node/internal/replication"
 	"github.com/edgeproxy/edgeproxy/node/internal/replication/pops"
+	"github.com/edgeproxy/edgeproxy/node/internal/sleepers"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/alerts"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/connections"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/events"
@@ -50,6 +52,7 @@ type Parts struct {
 	RateLimits   *meshwide.RateLimits
 	Purges       *meshwide.Purges
 	Unconfirmed  *registry.Hold
+	Sleepers     *sleepers.Sleepers
 
 	Readiness    *readiness.Readiness
 	Draining     *upgrade.DrainingProcesses
@@ -100,7 +103,7 @@ func (r *Running) Status(ctx context.Context) (api.Status, error) {
 	st.Reasons = append(st.Reasons, r.Parts.Readiness.NotReady()...)
 	st.Ready, st.State = len(st.Reasons) == 0, string(r.Parts.Readiness.State())
 	st.Connections = r.cfg.Server.Active() + r.Parts.Draining.Active()
-	st.Bindings = r.router.Bindings()
+	st.Bindings, st.AwaitingStart = r.router.Bindings(), wake.CountClients(r.router.Waiters().Own())
 	st.Faults, st.Certs = r.cfg.Faults(), r.Parts.Certificates.List()
 	if r.Parts.DB.Replication() != nil {
 		if st.MeshStatus, err = r.Parts.DB.Replication().Status(ctx); err != nil {

@@ -47,6 +47,8 @@ func (s *Server) endpointsWithoutDryRun() []endpoint {
 		{"POST /api/v1/heartbeat/{id}", api.RoleAgent, s.heartbeat},
 		{"POST /api/v1/agents/{name}", api.RoleAgent, s.reportAgent},
 		{"GET /api/v1/checks/{id}", api.RoleAgent, s.checkSettings},
+		{"POST /api/v1/sleep/{id}", api.RoleAgent, withBody(s, http.StatusOK, s.askSleep)},
+		{"POST /api/v1/backends/{id}/wake", api.RoleAdmin, changeNamed(s, p.Sleepers.Wake, "id")},
 
 		{"GET /api/v1/services", api.RoleRead, s.services},
 		{"GET /api/v1/services/{app}", api.RoleRead, s.service},

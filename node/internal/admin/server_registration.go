@@ -29,7 +29,7 @@ func (s *Server) register(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	set.Failing, set.OwnAppOnly = api.PlainReason(set.Failing), agentApp(r.Context()) != ""
-	set.From = r.RemoteAddr
+	set.From, set.ByOperator = r.RemoteAddr, seesSecrets(r)
 	b, err := s.running.Register(r.Context(), set)
 	if err == nil {
 		s.log.Info().Str("backend", b.ID).Str("addr", b.Addr).Str("app", b.App).Msg("backend registered itself")
@@ -110,4 +110,14 @@ func (s *Server) checkSettings(w http.ResponseWriter, r *http.Request) {
 		settings, err = s.running.CheckSettings(r.Context(), id, app, mesh.CheckKind(query.Get("type")))
 	}
 	s.respond(w, http.StatusOK, settings, err)
+}
+
+func (s *Server) askSleep(r *http.Request, q api.SleepQuestion) (api.SleepStep, error) {
+	if err := s.checkAgentApp(r.Context(), r.PathValue("id"), nil); err != nil {
+		return api.SleepStep{}, err
+	}
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	defer context.AfterFunc(s.stopping, cancel)() // an upgrade must not wait for it
+	return s.running.Parts.Sleepers.Ask(ctx, r.PathValue("id"), q)
 }

@@ -100,7 +100,7 @@ func (s states) filesFault(b *mesh.Backend) string {
 
 func isHealthy(name route.Exclusion) bool {
 	switch name {
-	case route.Included, route.Full, route.Unchecked, route.Ambiguous, route.PossibleLoop:
+	case route.Included, route.Full, route.Unchecked, route.Ambiguous, route.PossibleLoop, route.Asleep, route.Starting:
 		return true
 	}
 	return false

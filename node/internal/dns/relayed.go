@@ -47,7 +47,7 @@ type layout []geo.Site
 func appLayouts(snap *mesh.Snapshot) []layout {
 	byApp, distinct := map[string]layout{}, map[string]layout{}
 	for b := range snap.Backends.All() {
-		if b.Routable() && !byApp[b.App].has(b.Region) {
+		if (b.Routable() || b.MayWake()) && !byApp[b.App].has(b.Region) {
 			byApp[b.App] = append(byApp[b.App], geo.Site{Region: b.Region, At: snap.Positions[b.Region]})
 		}
 	}

@@ -75,9 +75,7 @@ func (h *Hold) Apply(snap *mesh.Snapshot) *mesh.Snapshot {
 	}
 	failing := make(map[string]*mesh.Backend, len(h.held))
 	for id := range h.held {
-		b := new(*snap.Backends.Get(id))
-		b.Registration = new(*b.Registration)
-		b.Registration.Failing, failing[id] = expiry.Unconfirmed, b
+		failing[id] = snap.Backends.Get(id).WithFailing(expiry.Unconfirmed)
 	}
 	next := *snap
 	next.Backends = snap.Backends.With(failing)

@@ -73,6 +73,8 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 		if b.Host != "" {
 			return &mesh.FieldError{Field: "ip", Message: fmt.Sprintf("%q is not an IP address; only an operator can give a backend a host name", b.Host)}
 		}
+		refusal, isLocal := r.checkAddress(set, b.Addr)
+		set.Local = set.Local || isLocal
 		if b.At, err = r.putPOP(tx, set, b); err != nil {
 			return err
 		}
@@ -85,8 +87,8 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 		if !exists && set.App == nil {
 			return &mesh.FieldError{Field: "app", Message: "is missing; give the app that the backend serves, or \"\" if your POPs do not separate backends by app"}
 		}
-		if reason := r.cfg.LoopGuard.AgentRefusal(r.router.Snapshot().Services, b.Addr); reason != "" {
-			return &mesh.FieldError{Field: "ip", Message: reason}
+		if refusal != "" {
+			return &mesh.FieldError{Field: "ip", Message: refusal}
 		}
 		if err := agentMarks.KeepForBackend(tx, id, func() error { return tables.PutBackend(tx, id, columns, options) }); err != nil {
 			return err
@@ -106,6 +108,18 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 		return r.refreshSnapshot(ctx)
 	}
 	return nil
+}
+
+// checkAddress returns why an agent may not register an address, or "". An agent on the POP's machine that has an
+// operator's rights may use a loopback address, as "backend add" may. isLocal reports that only this POP reaches it then.
+func (r *Registry) checkAddress(set api.Registration, addr netip.AddrPort) (refusal string, isLocal bool) {
+	services := r.router.Snapshot().Services
+	refusal = r.cfg.LoopGuard.AgentRefusal(services, addr)
+	agent, _ := netip.ParseAddrPort(set.From) // the zero value is no loopback address
+	if refusal != "" && set.ByOperator && agent.Addr().Unmap().IsLoopback() && addr.Addr().IsLoopback() {
+		return r.cfg.LoopGuard.OperatorRefusal(services, addr), true
+	}
+	return refusal, false
 }
 
 // isRepeated reports whether the backend is already registered at this address.

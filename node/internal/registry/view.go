@@ -109,7 +109,9 @@ func Count(snap *mesh.Snapshot, c *api.BackendCounts) {
 		switch {
 		case b.Expired:
 			c.Expired++
-		case b.Failing():
+		case b.MayWake():
+			c.Asleep++
+		case b.Failing() && !b.Sleeps():
 			c.Failing++
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/sys"
+	"github.com/edgeproxy/edgeproxy/mesh/wake"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -43,6 +44,7 @@ const (
 // Start. It is safe for concurrent use.
 type DrainingProcesses struct {
 	bindings DrainingBindings // gets the messages of SendClients and SendKeys
+	router   *route.Router    // see UseRouter
 
 	mu      sync.Mutex
 	slots   *route.Slots // set by Start
@@ -56,6 +58,7 @@ type process struct {
 	counts  map[string]DrainingCount // as added to slots
 	partial map[string]DrainingCount // counts of a list that is not complete yet; nil if there is none
 	admits  bool                     // see message.Admits; also true until its first report, because its counts are unknown
+	demands []wake.Demand            // as added to the router
 	memory  atomic.Int64
 }
 
@@ -93,6 +96,9 @@ func (p *DrainingProcesses) read(conn net.Conn, older *process) {
 			p.merge(older, m)
 			p.answer(conn, m)
 			p.renew(m.Clients, lastReport)
+			if m.Demands != nil {
+				p.followDemands(conn, older, m.Demands)
+			}
 			if m.Keys != nil {
 				p.bindings.AdoptKeys(m.Keys, lastReport)
 			}
@@ -150,6 +156,9 @@ func (p *DrainingProcesses) setCountsLocked(older *process, counts map[string]Dr
 		}
 	}
 	older.counts, older.admits = counts, admits
+	if counts == nil { // the process has ended, or is silent
+		p.setDemandsLocked(older, nil)
+	}
 	for _, other := range p.conns {
 		admits = admits || other.admits
 	}

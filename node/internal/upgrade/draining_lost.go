@@ -46,7 +46,7 @@ func (p *DrainingProcesses) SetLost(lost Lost) {
 	p.lost = lost
 }
 
-// answer answers a report. It ignores errors, because the next report is answered too.
+// answer answers a report.
 func (p *DrainingProcesses) answer(conn net.Conn, m message) {
 	part := Lost{}
 	p.mu.Lock()
@@ -57,10 +57,15 @@ func (p *DrainingProcesses) answer(conn net.Conn, m message) {
 	}
 	p.mu.Unlock()
 	if len(part) > 0 {
-		body, _ := json.Marshal(part) // cannot fail: strings only
-		_ = conn.SetWriteDeadline(time.Now().Add(reportInterval / 10))
-		_, _ = conn.Write(body)
+		sendAnswer(conn, part)
 	}
+}
+
+// sendAnswer ignores errors, because the next message is answered too.
+func sendAnswer(conn net.Conn, answer Lost) {
+	body, _ := json.Marshal(answer) // cannot fail: strings only
+	_ = conn.SetWriteDeadline(time.Now().Add(reportInterval / 10))
+	_, _ = conn.Write(body)
 }
 
 // ReadLost calls end for each answer to ReportDraining on conn, until conn is closed.

@@ -9,6 +9,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/loops"
 	"github.com/edgeproxy/edgeproxy/internal/memtune"
+	"github.com/edgeproxy/edgeproxy/mesh/wake"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -40,7 +41,8 @@ type message struct {
 
 	Admits bool `json:"admits,omitempty"` // the process still admits clients; in the last message of a list
 
-	Clients []DrainingClient `json:"clients,omitempty"` // in messages of their own, see SendClients
+	Demands []wake.Demand    `json:"demands,omitzero"`  // in messages of their own, see ForwardDemands
+	Clients []DrainingClient `json:"clients,omitempty"` // the same, see SendClients
 	Keys    []byte           `json:"keys,omitempty"`    // the same, see SendKeys
 }
 

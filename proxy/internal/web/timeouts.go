@@ -14,7 +14,7 @@ func (x *exchange) checkLocked(now time.Time) {
 	}
 	service, paused := &x.site.service, x.body.waitedFor()
 	resumed := x.wasPaused && paused == 0 // the last chunk of a body moves no bytes
-	hasOwnTimeout := service.QueueTimeout > 0 && x.progress.isQueued.Load()
+	hasOwnTimeout := x.progress.isQueued.Load() && (service.QueueTimeout > 0 || x.server.cfg.Router.HasSleepers(x.route.App))
 	if moved := x.movedBytes(); moved != x.lastBytes || resumed || hasOwnTimeout || x.lastActive.IsZero() {
 		x.lastBytes, x.lastActive = moved, now
 	}

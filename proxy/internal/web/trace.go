@@ -13,11 +13,12 @@ import (
 
 // trace is what only the record of a request needs. The goroutine of the request writes it.
 type trace struct {
-	via      string // the POP through which the last backend is reached; its region until there is a connection
-	home     string // the POP at which the last attempt has taken its slot as a guest, or ""
-	givenUp  []requestlog.Try
-	isStream bool  // the answer may last for days
-	repeats  int32 // attempts that the option retry has added
+	via          string // the POP through which the last backend is reached; its region until there is a connection
+	home         string // the POP at which the last attempt has taken its slot as a guest, or ""
+	givenUp      []requestlog.Try
+	isStream     bool  // the answer may last for days
+	awaitedStart bool  // part of place was the wait for a sleeping backend
+	repeats      int32 // attempts that the option retry has added
 
 	header time.Duration // from the start of the request to the header of its answer
 	upload time.Duration // of that, waiting for the client's body

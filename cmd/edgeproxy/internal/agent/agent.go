@@ -14,6 +14,8 @@
 //
 // While the health check fails, the heartbeats contain the reason and no POP routes to the backend.
 // If the agent is killed, the backend expires after its TTL.
+//
+// With Config.Sleep, the agent also starts and stops its backend (sleep.go). It leaves the backend as it is when it ends.
 package agent
 
 import (
@@ -50,6 +52,7 @@ type Config struct {
 	Check       mesh.Check      // health check that the agent runs; zero: none
 	CheckAt     netip.AddrPort  // address to check; zero: the backend's address
 	Interval    time.Duration   // between heartbeats, at most half the TTL; 0: a third of the TTL
+	Sleep       *Sleep          // nil: the backend always runs
 }
 
 // Dial returns a client for the admin API at addr that has the agent's token. It sends nothing.
@@ -70,6 +73,7 @@ type Agent struct {
 	checker *checker.Checker // nil: no health check
 	target  checker.Target   // that the checker has
 	pops    pops
+	sleeper *sleeper // nil without Config.Sleep
 
 	failing    atomic.Value  // string from SetFailing
 	failingSet chan struct{} // size 1
@@ -100,6 +104,11 @@ func New(cfg Config, log zerolog.Logger) (*Agent, error) {
 	if cfg.Check.Kind != "" && cfg.Check.Kind != mesh.CheckOff {
 		a.checker = checker.New(checker.Config{}, log.With().Str("component", "agent").Logger())
 	}
+	if cfg.Sleep != nil {
+		if a.sleeper, err = newSleeper(a); err != nil {
+			return nil, err
+		}
+	}
 	return a, nil
 }
 
@@ -119,7 +128,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	defer a.pops.close()
 	changed := make(<-chan struct{}) // without a checker nothing is sent
 	if a.checker != nil {
-		checkCtx, stopChecks := context.WithCancel(ctx)
+		checkCtx, stopChecks := context.WithCancel(context.WithoutCancel(ctx)) // a stop that is under way needs them
 		checksEnded := make(chan struct{})
 		go func() {
 			defer close(checksEnded)
@@ -127,6 +136,9 @@ func (a *Agent) Run(ctx context.Context) error {
 		}()
 		defer func() { stopChecks(); <-checksEnded }()
 		changed = a.checker.Changed()
+	}
+	if a.sleeper != nil {
+		defer a.beginSleep(ctx)()
 	}
 	defer a.unregister(ctx)
 	return a.keepRegistered(ctx, changed)
@@ -150,7 +162,7 @@ func (a *Agent) keepRegistered(ctx context.Context, changed <-chan struct{}) err
 			return rejection{a.id, err}
 		}
 		delay := a.heartbeatInterval()
-		if a.sendsRequests() && !a.healthState().Up {
+		if a.sendsRequests() && !a.healthState().Up && !a.isAsleep() {
 			delay = min(delay, settingsInterval)
 		}
 		if err != nil {

@@ -3,6 +3,10 @@ package agent
 import (
 	"cmp"
 	"context"
+	"errors"
+	"net/netip"
+	"strings"
+	"syscall"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -89,8 +93,19 @@ func (a *Agent) failureReason() string {
 	switch s := a.healthState(); {
 	case !s.Known:
 		return "no health check result yet"
+	case !s.Up && a.sleeper != nil && errors.Is(a.checker.LastFailure(a.id), syscall.ECONNREFUSED):
+		return mesh.Asleep // the sleeper is about to find that too
 	case !s.Up:
 		return "the health check fails: " + s.Why
 	}
 	return ""
+}
+
+// isAsleep reports whether the agent has last reported its backend as asleep.
+func (a *Agent) isAsleep() bool { return strings.HasPrefix(a.lastReported, mesh.Asleep) }
+
+// checkedAddr returns the address to which the check connects.
+func (a *Agent) checkedAddr() netip.AddrPort {
+	addr := cmp.Or(a.cfg.CheckAt, a.addr)
+	return netip.AddrPortFrom(addr.Addr(), cmp.Or(a.cfg.Check.Port, addr.Port()))
 }

@@ -80,6 +80,8 @@ func (s Services) view(service *mesh.Service) api.Service {
 			v.Up++
 		case route.Full:
 			v.Full++
+		case route.Asleep, route.Starting:
+			v.Asleep++
 		}
 	}
 	return v

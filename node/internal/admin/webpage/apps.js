@@ -12,6 +12,9 @@ const plural = (n, noun) => `${count(n)} ${noun}${n === 1 ? '' : 's'}`
 const reason = (state, why) => why || (state === 'unhealthy' ? 'disabled' : '') // that state is no failed check
 const failed = n => n ? state(count(n), false) : '0'
 const isUp = b => ['up', 'full'].includes(b.state) // with a hard limit of 1, each request fills a backend
+const sleeps = b => ['asleep', 'starting'].includes(b.state) // which is no failure
+const upText = (up, asleep, all) => `${up} of ${all} up` + (asleep ? `, ${asleep} asleep` : '')
+const backendState = b => sleeps(b) ? element('span', { class: 'faint' }, b.state) : state(b.state, b.state === 'up')
 
 function bytes (n = 0) {
   const power = Math.min(5, Math.floor(Math.log10(n || 1) / 3))
@@ -42,7 +45,8 @@ function destination (s) {
   if (s.maintenance) return 'in maintenance'
   if (s.routes && !s.backends && !s.send_to) return 'by its routes'
   const up = s.up + (s.full ?? 0)
-  const to = s.send_to ? 'to ' + s.send_to : state(`${up} of ${s.backends} up`, up > 0 && up === s.backends)
+  const working = up + (s.asleep ?? 0)
+  const to = s.send_to ? 'to ' + s.send_to : state(upText(up, s.asleep, s.backends), working > 0 && working === s.backends)
   return element('span', {}, to, s.fallback ? ', fallback ' + s.fallback : null)
 }
 
@@ -92,7 +96,7 @@ function backendRow (b, isWeb) {
   const t = own(traffic.backends, b.id)
   const network = b.pop?.startsWith('region:') ? ' in ' + b.pop : ''
   const about = element('span', {}, name(b.id), ' ', element('span', { class: 'faint' }, name(b.region), ' · ', name(b.files || b.addr), network))
-  const row = cells([about, state(b.state, b.state === 'up'), openAt(b), count(t.clients), failed(t.failed), bytes(t.bytes_in), bytes(t.bytes_out)], isWeb)
+  const row = cells([about, backendState(b), openAt(b), count(t.clients), failed(t.failed), bytes(t.bytes_in), bytes(t.bytes_out)], isWeb)
   row[3].dataset.name = 'Attempts'
   row[3].classList.add('attempts')
   const why = reason(b.state, b.why)
@@ -103,7 +107,7 @@ function appCells (app, isWeb) {
   const t = own(traffic.apps, app.name)
   const clients = (t.served || 0) + (t.failed || 0) + (t.outcomes?.no_data || 0)
   const ofBackends = app.all.reduce((sum, b) => sum + (own(traffic.backends, b.id).clients || 0), 0) // also through a listener of another app
-  return cells([app.name ? name(app.name) : '(no app)', state(`${app.up} of ${app.all.length} up`, app.all.length > 0 && app.up === app.all.length),
+  return cells([app.name ? name(app.name) : '(no app)', state(upText(app.up, app.asleep, app.all.length), app.all.length > 0 && app.working === app.all.length),
     count(app.connections), count(clients || ofBackends), failed(t.failed), bytes(t.bytes_in), bytes(t.bytes_out)], isWeb)
 }
 
@@ -135,10 +139,12 @@ function entryOf (known, app, open) {
 const hasWarning = app => (last.status.warnings || []).some(w =>
   w.app === app || w.text.startsWith(app + ': ') || w.text.includes(`app ${app} `) || w.text.includes(`app "${app}"`))
 
-// appOf sums up the backends of an app. It is broken if one is not up, or a warning names it.
+// appOf sums up the backends of an app. It is broken if one is neither up nor asleep, or a warning names it.
 function appOf (name, all = []) {
   const up = all.filter(isUp).length
-  return { name, all, up, connections: all.reduce((sum, b) => sum + b.connections, 0), broken: up < all.length || hasWarning(name) }
+  const asleep = all.filter(sleeps).length
+  const working = up + asleep
+  return { name, all, up, asleep, working, connections: all.reduce((sum, b) => sum + b.connections, 0), broken: working < all.length || hasWarning(name) }
 }
 
 // unfoldIfBroken unfolds an element once each time that it breaks.
@@ -157,7 +163,7 @@ function matchingApps (wanted) {
   }
   if (!wanted) for (const app of appsOfSites()) groups.delete(app)
   const apps = [...groups].map(([name, all]) => appOf(name, all))
-  return apps.sort((a, b) => b.broken - a.broken || a.up / (a.all.length || 1) - b.up / (b.all.length || 1) || a.name.localeCompare(b.name))
+  return apps.sort((a, b) => b.broken - a.broken || a.working / (a.all.length || 1) - b.working / (b.all.length || 1) || a.name.localeCompare(b.name))
 }
 
 function showApp (entry, app, most) {

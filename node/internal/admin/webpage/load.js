@@ -47,7 +47,7 @@ function loadBar (b) {
 }
 
 const usageText = b => element('span', {}, `${count(b.open)} of ${count(b.limit)}`, b.hard_limit ? null : element('span', { class: 'faint' }, ' soft'))
-const backendTitle = b => element('span', {}, name(b.id), ' ', element('span', { class: 'faint' }, name(b.app)), ' ', b.state === 'up' ? null : state(b.state, false))
+const backendTitle = b => element('span', {}, name(b.id), ' ', element('span', { class: 'faint' }, name(b.app)), ' ', b.state === 'up' ? null : backendState(b))
 
 function showBusiest () {
   const backends = busiestBackends()

@@ -75,7 +75,9 @@ function headline (warnings, backends) {
   const up = backends.filter(isUp).length
   const apps = new Set(backends.map(b => b.app)).size
   if (!backends.length) return 'No backends yet. “edgeproxy backend add” adds one.'
-  if (up < backends.length) return `${count(up)} of ${plural(backends.length, 'backend')} ${up === 1 ? 'is' : 'are'} up.`
+  const asleep = backends.filter(sleeps).length
+  const rest = asleep ? `, and ${count(asleep)} asleep` : ''
+  if (up < backends.length) return `${count(up)} of ${plural(backends.length, 'backend')} ${up === 1 ? 'is' : 'are'} up${rest}.`
   return up === 1 ? 'The only backend is up.' : `All ${up} backends of ${plural(apps, 'app')} are up.`
 }
 

@@ -85,7 +85,7 @@ function story (r) {
     ['Home', r.home && `POP ${r.home}, where it waited ${duration(r.wait_home_ms || 0)} for a slot`],
     ['Status', statusOf(r)], ['Cause', r.cause],
     ['Took', duration(r.took_ms) + (r.stream_ms ? ', then a stream for ' + duration(r.stream_ms) : '')],
-    ['Waited', `${duration(r.wait_client_ms)} for the client, ${duration(r.wait_place_ms)} for a slot, ${duration(r.wait_app_ms)} for the app`],
+    ['Waited', `${duration(r.wait_client_ms)} for the client, ${duration(r.wait_place_ms)} for ${r.awaited_start ? 'a backend to start' : 'a slot'}, ${duration(r.wait_app_ms)} for the app`],
     ['Bytes', `${bytes(r.bytes_in)} in, ${bytes(r.bytes_out)} out`]
   ]
   return element('dl', {}, ...facts.filter(([, value]) => value).flatMap(([term, value]) => [element('dt', {}, term), element('dd', {}, value)]))

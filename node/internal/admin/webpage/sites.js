@@ -107,9 +107,9 @@ function showTargets (site, backends) {
     app.broken ||= Boolean(blocked)
     return entry
   }))
-  const { up, all } = appOf(s.app, apps.flatMap(app => app.all))
+  const { up, asleep, all } = appOf(s.app, apps.flatMap(app => app.all))
   const broken = s.maintenance || hasWarning(s.app) || apps.some(app => app.broken)
-  site.state.replaceChildren(state(s.maintenance ? 'in maintenance' : apps.length ? `${up} of ${all.length} up` : '', !broken))
+  site.state.replaceChildren(state(s.maintenance ? 'in maintenance' : apps.length ? upText(up, asleep, all.length) : '', !broken))
   unfoldIfBroken(site.entry, broken)
 }
 

@@ -3,6 +3,7 @@ package connections
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"time"
@@ -128,7 +129,7 @@ func (c *Connections) checkAny(ctx context.Context, backends []*mesh.Backend) (e
 	defer cancel()
 	results := make(chan error, len(backends))
 	for _, b := range backends {
-		go func() { results <- c.health.CheckNow(ctx, b) }()
+		go func() { results <- c.check(ctx, b) }()
 	}
 	for range backends {
 		if err = <-results; err == nil {
@@ -136,4 +137,15 @@ func (c *Connections) checkAny(ctx context.Context, backends []*mesh.Backend) (e
 		}
 	}
 	return err
+}
+
+// check checks a backend, unless its agent does that during the next start.
+func (c *Connections) check(ctx context.Context, b *mesh.Backend) error {
+	switch {
+	case b.Sleeps():
+		return nil
+	case b.StartFailure() != "":
+		return errors.New(b.StartFailure())
+	}
+	return c.health.CheckNow(ctx, b)
 }

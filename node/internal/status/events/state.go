@@ -33,8 +33,8 @@ func sameState(a, b *mesh.Backend) bool {
 
 // failing returns the fault that the agent of a backend reports, or "".
 func failing(b *mesh.Backend) string {
-	if b.Registration == nil {
-		return ""
+	if b.Registration == nil || b.Sleeps() {
+		return b.StartFailure()
 	}
 	return b.Registration.Failing
 }

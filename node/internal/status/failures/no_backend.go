@@ -18,6 +18,7 @@ const (
 	backendsDown    = "down"
 	backendsDrained = "drained"
 	backendsMixed   = "mixed"
+	backendsAsleep  = "asleep"
 	backendsMissing = "missing"
 )
 
@@ -26,6 +27,7 @@ var detailCauses = map[string]string{
 	backendsDown:    "all backends are down",
 	backendsDrained: "all backends are drained or disabled",
 	backendsMixed:   "some backends are down, and the others are drained or disabled",
+	backendsAsleep:  "no sleeping backend has started within the queue timeout",
 	backendsMissing: "the app has no backend",
 }
 
@@ -56,7 +58,7 @@ func (m *Monitor) addDetails(r report, snap *mesh.Snapshot, now time.Time) {
 
 // whyNoBackend returns the present detail for an app, or "" if a new client may find a backend.
 func (m *Monitor) whyNoBackend(app string, snap *mesh.Snapshot, now time.Time) string {
-	var down, drained bool
+	var down, drained, sleeps bool
 	full, hasRoom := map[string]bool{}, map[string]bool{} // by app
 	service := snap.Service(app)
 	apps := slices.DeleteFunc(service.ServingApps(), func(other string) bool { return dispatch.OnlyByRule(&service, other) })
@@ -73,6 +75,8 @@ func (m *Monitor) whyNoBackend(app string, snap *mesh.Snapshot, now time.Time) s
 			drained = true
 		case route.Down, route.Ejected, route.Expired, route.Failing:
 			down = true
+		case route.Asleep, route.Starting:
+			sleeps = true
 		default:
 			hasRoom[b.App] = true
 		}
@@ -83,6 +87,8 @@ func (m *Monitor) whyNoBackend(app string, snap *mesh.Snapshot, now time.Time) s
 		return backendsFull
 	case len(hasRoom) > 0:
 		return ""
+	case sleeps:
+		return backendsAsleep
 	case down && drained:
 		return backendsMixed
 	case down:

@@ -119,7 +119,7 @@ func (s side) exclusion(row *mesh.Backend) route.Exclusion {
 		return gone
 	}
 	switch why := cmp.Or(route.Excluded(row, 0), s.exclusions[row.ID]); why {
-	case route.Full:
+	case route.Full, route.Asleep, route.Starting:
 		return route.Included
 	case route.Ejected, route.HangsUp, route.PossibleLoop:
 		return route.Down

@@ -19,6 +19,7 @@ import (
 var appKinds = []kind{
 	{id: "backends-lost-by-a-change", severity: outage, polled: true, aboutBackends: true, find: losses},
 	{id: "several-primaries", severity: outage, command: "edgeproxy backend list", grouped: true, find: severalPrimaries},
+	{id: "start-failed", severity: risk, aboutBackends: true, find: failedStarts},
 	{id: "backends-down", severity: risk, extent: api.Total, command: "edgeproxy backend list", aboutBackends: true, find: backendsDown},
 	{id: "backends-unreachable", severity: outage, extent: api.Total, command: "edgeproxy backend list", local: true, polled: true, aboutBackends: true, find: backendsUnreachable},
 	{id: "no-backend", severity: outage, extent: api.Total, command: "edgeproxy backend list", aboutBackends: true, find: unusable("no-backend")},
@@ -79,6 +80,17 @@ func backendsDown(v *view) (all []api.Warning) {
 			w.Severity, w.Text = advice, name+" fails the health check that it inherits, and is still used as the fallback; if it is a maintenance page, give its backends --health-check tcp"
 		}
 		all = append(all, w)
+	}
+	return all
+}
+
+var withFailedStart = mesh.NewCondition(func(b *mesh.Backend) bool { return b.StartFailure() != "" && b.Healthy && !b.Deleted && !b.Draining })
+
+// failedStarts names the backends whose last start has failed, until one succeeds.
+func failedStarts(v *view) (all []api.Warning) {
+	for b := range v.snap.Where(withFailedStart) {
+		all = append(all, api.Warning{App: b.App, Subject: b.ID, Text: fmt.Sprintf("%s: backend %s: %s", b.App, b.ID, b.StartFailure()),
+			Command: "edgeproxy backend enable " + shellescape.Quote(b.ID) + " --wait 2m"})
 	}
 	return all
 }

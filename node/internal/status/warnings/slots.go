@@ -15,10 +15,11 @@ import (
 // longQueue is how long a queue must last for a warning. Each burst makes a short one.
 const longQueue = 2 * time.Second
 
-// hasLongQueue leaves out the apps whose backends restart: those have warnings of their own.
+// hasLongQueue leaves out the apps whose backends restart, which have warnings of their own, and those with a backend in reserve.
 func hasLongQueue(v *view, app string) bool {
 	st := v.Requests[app]
-	return st.Waiting > 0 && v.now.Sub(st.WaitingSince) >= longQueue && !v.Router.MayWait(route.Query{App: app}, v.now)
+	isLong := st.Waiting > 0 && v.now.Sub(st.WaitingSince) >= longQueue
+	return isLong && !v.Router.MayWait(route.Query{App: app}, v.now) && !v.Router.HasSleepers(app)
 }
 
 func waitingRequests(v *view) (all []api.Warning) {

@@ -1,0 +1,57 @@
+package mesh
+
+import "strings"
+
+// This file reads the state of a backend whose agent starts and stops it. Package wake decides when.
+
+// Registration.Failing of such a backend can begin with these words. A failed start stays on record behind the first
+// two, as in "asleep: start failed (exit status 1): no such unit".
+const (
+	Asleep      = "asleep"       // its agent starts it if clients wait
+	Starting    = "starting"     // its agent has started it, and it has not passed its check yet
+	StartFailed = "start failed" // the cause follows
+)
+
+// Wakeable selects the backends for which MayWake is true.
+var Wakeable = NewCondition((*Backend).MayWake)
+
+// SleepState returns Asleep or Starting if the backend's agent reports one of them, and otherwise "".
+func (b *Backend) SleepState() string {
+	if b.Registration == nil {
+		return ""
+	}
+	if state, _, _ := strings.Cut(b.Registration.Failing, ": "); state == Asleep || state == Starting {
+		return state
+	}
+	return ""
+}
+
+// Sleeps reports whether the backend is asleep or starting. That is no failure.
+func (b *Backend) Sleeps() bool { return b.SleepState() != "" }
+
+// MayWake reports whether the backend sleeps, and gets clients once it is awake.
+func (b *Backend) MayWake() bool { return b.Sleeps() && b.isInService() }
+
+// StartFailure returns why the last start of the backend has failed, or "" if it has not.
+func (b *Backend) StartFailure() string {
+	if b.Registration == nil {
+		return ""
+	}
+	if text := strings.TrimPrefix(b.Registration.Failing, b.SleepState()+": "); strings.HasPrefix(text, StartFailed) {
+		return text
+	}
+	return ""
+}
+
+// WithAwake returns a snapshot in which those of these backends that sleep are awake, and reports whether there are any.
+func (s *Snapshot) WithAwake(ids []string) (next *Snapshot, differs bool) {
+	awake := map[string]*Backend{}
+	for _, id := range ids {
+		if b, ok := s.Backend(id); ok && b.Sleeps() {
+			awake[id] = b.WithFailing("")
+		}
+	}
+	next = new(*s)
+	next.Backends = s.Backends.With(awake)
+	return next, len(awake) > 0
+}

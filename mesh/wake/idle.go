@@ -1,0 +1,148 @@
+package wake
+
+import (
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// Reports miss short requests. So a POP finds out whether a backend is unused by a survey, in which all POPs tell their counters.
+const (
+	surveysPerIdleTime = 8
+	minSurveyGap       = 250 * time.Millisecond
+)
+
+// Usage is the use of a backend by one POP, or the sum of several.
+type Usage struct {
+	Opened      int64 `json:"opened"`      // connections and requests since the process started
+	Connections int64 `json:"connections"` // open now, with streams
+	AsleepMS    int64 `json:"asleep_ms"`   // the heartbeat of the row if that says asleep, and otherwise 0; in a sum, the earliest
+}
+
+// UsageOf returns a POP's use of a backend. b is nil if the POP lacks the row.
+func UsageOf(b *mesh.Backend, opened, connections int64) Usage {
+	u := Usage{Opened: opened, Connections: connections}
+	if b != nil && b.Sleeps() {
+		u.AsleepMS = b.Registration.Heartbeat.UnixMilli()
+	}
+	return u
+}
+
+// Plus returns the use by the POPs of both u and other.
+func (u Usage) Plus(other Usage) Usage {
+	return Usage{u.Opened + other.Opened, u.Connections + other.Connections, min(u.AsleepMS, other.AsleepMS)}
+}
+
+// hasLeft reports whether all POPs have stopped using a backend. The row of an earlier sleep does not count, because the
+// row of the time in between may still reach that POP.
+func (u Usage) hasLeft(b *mesh.Backend) bool {
+	return u.Connections == 0 && u.AsleepMS >= b.Registration.Heartbeat.UnixMilli()
+}
+
+// use is what the surveys have shown of one backend.
+type use struct {
+	lastRead   time.Time // by Plan
+	askedAt    time.Time // when the last survey began
+	surveyedAt time.Time // the same for the last complete one
+	last       Usage     // its result
+	usedAt     time.Time // the latest time at which a POP may have used the backend
+}
+
+func (p *Planner) useOf(id string, now time.Time) *use {
+	if p.uses[id] == nil {
+		p.uses[id] = &use{usedAt: now}
+	}
+	p.uses[id].lastRead = now
+	return p.uses[id]
+}
+
+// beginSurvey reports whether a survey is due, and if so records that it begins.
+func (u *use) beginSurvey(gap time.Duration, now time.Time) bool {
+	if now.Sub(u.askedAt) < gap {
+		return false
+	}
+	u.askedAt = now
+	return true
+}
+
+// Surveyed records the sum of the usage of all live POPs. began is the time of the Plan that has asked for it. Leave out a
+// survey that one of them has not answered: the counters in the next one cover its time.
+func (p *Planner) Surveyed(id string, sum Usage, began time.Time) {
+	u := p.uses[id]
+	if u == nil || began.Before(u.surveyedAt) {
+		return
+	}
+	isFirst := u.surveyedAt.IsZero()
+	if isFirst || sum.Opened != u.last.Opened || sum.Connections > 0 || u.last.Connections > 0 {
+		u.usedAt = began
+	}
+	u.surveyedAt, u.last = began, sum
+}
+
+// planSleep lets the backend at index sleep once it has been spare or unused for idleTime.
+func (p *Planner) planSleep(app App, index int, w *watch, idleTime time.Duration, now time.Time) (step Step, survey []string) {
+	b := app.Backends[index]
+	watched := []Backend{b} // whose use keeps b awake
+	if app.IsPooled && b.HardLimit > 0 {
+		if load, slots := app.load(), app.slotsBefore(index); load > slots {
+			w.neededAt = now
+		}
+		watched = app.keepingAwake(index)
+	}
+	isIdle := now.Sub(w.neededAt) >= idleTime
+	for _, other := range watched {
+		u := p.useOf(other.ID, now)
+		due := later(u.usedAt, w.since).Add(idleTime)
+		isIdle = isIdle && !u.surveyedAt.Before(due)
+		gap := max(idleTime/surveysPerIdleTime, minSurveyGap)
+		if mayBeLast := !now.Before(due) && u.askedAt.Before(due); mayBeLast {
+			gap = 0
+		}
+		if u.beginSurvey(gap, now) {
+			survey = append(survey, other.ID)
+		}
+	}
+	if isIdle {
+		return Sleep, nil
+	}
+	return "", survey
+}
+
+// load returns the clients that are served or wait.
+func (app App) load() (clients int64) {
+	for _, b := range app.Backends {
+		clients += b.Connections
+	}
+	return clients + CountClients(app.Demands)
+}
+
+// slotsBefore returns the sum of the hard limits of the working backends before index.
+func (app App) slotsBefore(index int) (slots int64) {
+	for _, b := range app.Backends[:index] {
+		if b.Works {
+			slots += b.HardLimit
+		}
+	}
+	return slots
+}
+
+// keepingAwake returns the backends of a pooled app whose use keeps the one at index awake. The first one stays while
+// any is used. For the others, only the load counts.
+func (app App) keepingAwake(index int) (all []Backend) {
+	if app.slotsBefore(index) > 0 {
+		return nil
+	}
+	for i, b := range app.Backends {
+		if b.Works || i == index {
+			all = append(all, b)
+		}
+	}
+	return all
+}
+
+func later(a, b time.Time) time.Time {
+	if a.After(b) {
+		return a
+	}
+	return b
+}
