@@ -79,7 +79,8 @@ func FuzzRegister(f *testing.F) {
 		exists := map[any]bool{}
 		for _, row := range img.Backends {
 			b, err := mesh.ParseBackend(row)
-			if err != nil || n.loopGuard.AgentRefusal(nil, b.Addr) != "" {
+			isOwnApp := b.Addr.Addr().IsLoopback() && n.loopGuard.OperatorRefusal(nil, b.Addr) == "" // post has the run token
+			if err != nil || n.loopGuard.AgentRefusal(nil, b.Addr) != "" && !isOwnApp {
 				t.Fatalf("row %v: %v", row, err)
 			}
 			exists[row[0]] = true

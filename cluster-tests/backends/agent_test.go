@@ -172,10 +172,10 @@ func TestAgentRefused(t *testing.T) {
 	b := harness.StartBackend(t, "sa-1", "sa")
 	p.PopFile.API = harness.FreeAddress(t)
 	p.SetEnv("EDGEPROXY_API_ADDR", p.PopFile.API)
-	early := harness.StartAgent(t, b, []*harness.POP{p}, "--token", "secret")
+	early := harness.StartAgent(t, b, []*harness.POP{p}, "--token", "secret", "--addr", "169.254.1.1:80", "--check", "off")
 	harness.Eventually(t, harness.WaitTimeout, func() error { return early.Log.CheckLine("no POP accepts the registration") })
 	p.Start(t)
-	early.WaitForExit(t, 1, b.Addr.Addr().String()+" is a loopback address") // this POP has no AllowLoopback
+	early.WaitForExit(t, 1, "169.254.1.1 is a link-local address")
 	harness.StartAgent(t, b, []*harness.POP{p}).WaitForExit(t, 1, "requires a token")
 	harness.StartAgent(t, b, []*harness.POP{p}, "--token", "wrong").WaitForExit(t, 1, "refuses the token")
 	harness.StartAgent(t, b, []*harness.POP{p}, "--token", "secret", "--id", "us-1", "--addr", "10.0.0.1:80", "--check", "off").WaitForExit(t, 1, "us-1 is static")

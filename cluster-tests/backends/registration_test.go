@@ -197,8 +197,9 @@ func TestRegistrationRefused(t *testing.T) {
 	for _, ip := range []string{"0.0.0.0", "::", "224.0.0.1", "ff02::1", "255.255.255.255"} {
 		list = append(list, refused{body(ip, 80), "ip", ""})
 	}
+	asAgent := "Authorization: Bearer " + strings.TrimSpace(p.MustRun(t, "token", "add", "agents", "--role", "agent"))
 	for _, r := range list {
-		a := p.MustRequest(t, "POST", "/api/v1/register", r.body)
+		a := p.MustRequest(t, "POST", "/api/v1/register", r.body, asAgent)
 		var e api.Error
 		if json.Unmarshal([]byte(a.Body), &e) != nil || a.Code != 400 || e.Field != r.field || !strings.Contains(e.Error, r.says) {
 			t.Errorf("%s: %d %s, want 400, %q named and %q", r.body, a.Code, a.Body, r.field, r.says)
@@ -219,15 +220,24 @@ func TestRegistrationRefused(t *testing.T) {
 	harness.Overwrite(t, config, []byte("region: sa\n"))
 	p.SetEnv("EDGEPROXY_CONFIG", config)
 	p.Start(t)
-	if a := p.MustRequest(t, "POST", "/api/v1/register", body("127.0.0.1", 80)); a.Code != 400 {
+	if a := p.MustRequest(t, "POST", "/api/v1/register", body("127.0.0.1", 80), asAgent); a.Code != 400 {
 		t.Errorf("not allowed yet: %d %s", a.Code, a.Body)
 	}
 	if a := p.MustRequest(t, "POST", "/api/v1/backends", `{"id":"static","region":"sa","addr":"127.0.0.1:81"}`); a.Code != 201 {
 		t.Errorf("by the operator: %d %s", a.Code, a.Body)
 	}
+	local := strings.Replace(body("127.0.0.1", 82), `"x"`, `"local"`, 1)
+	if a := p.MustRequest(t, "POST", "/api/v1/register", local); a.Code != 201 || p.Backends(t)["local"].POP != p.Node {
+		t.Errorf("by a local agent with the operator's token: %d %s; want a backend that only this POP reaches", a.Code, a.Body)
+	}
+	for _, addr := range []string{p.APIAddr(), "169.254.169.254:80"} {
+		if a := p.MustRequest(t, "POST", "/api/v1/register", `{"id":"y","app":"myapp","addr":"`+addr+`"}`); a.Code != 400 {
+			t.Errorf("%s by that agent: %d %s", addr, a.Code, a.Body)
+		}
+	}
 	harness.Overwrite(t, config, []byte("region: sa\nallow_backends: [127.0.0.0/8]\n"))
 	p.Reload(t, "configuration reloaded")
-	if a := p.MustRequest(t, "POST", "/api/v1/register", body("127.0.0.1", 80)); a.Code != 201 {
+	if a := p.MustRequest(t, "POST", "/api/v1/register", body("127.0.0.1", 80), asAgent); a.Code != 201 {
 		t.Errorf("allowed: %d %s", a.Code, a.Body)
 	}
 }

@@ -56,7 +56,7 @@ var groups = map[string][]event{
 	},
 	"expel": {
 		{"POP expelled", expelPOP},
-		{"upgrade after the expulsion", upgradeEach},
+		{"upgrade after the expulsion, with a sleeping backend", upgradeWithSleeper},
 		{"restart after the expulsion", restartEach},
 	},
 	"routes": {

@@ -64,7 +64,7 @@ type topic struct {
 
 // topics has the commands whose section leaves out all paragraphs but the first and the unique ones.
 var topics = map[string]topic{
-	"agent":         {"[Docker labels](../guides/docker.md)", []string{"If a POP does not", "Use --private"}},
+	"agent":         {"[Docker labels](../guides/docker.md) and [backends that sleep](sleep.md)", []string{"If a POP does not", "Use --private"}},
 	"alert add":     {"[Alerts](alerts.md)", nil},
 	"apply":         {"[the file's format](rows.md#the-file-of-apply-and-export)", []string{"An invalid file", "Exit codes"}},
 	"backend add":   {"[Backends](backends.md), [sockets and TLS](endpoints.md) and [directories](files.md)", []string{"An address such as", "Without --region"}},

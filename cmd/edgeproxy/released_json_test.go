@@ -41,6 +41,8 @@ var exchanges = []exchange{
 	{"PATCH /api/v1/backends/{id}", "/api/v1/backends/a", `{"draining":true}`, api.Patch{}, api.Backend{}},
 	{"POST /api/v1/register", "/api/v1/register", `{"id":"b","app":"web","region":"sa","addr":"192.0.2.8:80"}`, api.Registration{}, api.Backend{}},
 	{"POST /api/v1/heartbeat/{id}", "/api/v1/heartbeat/b", `{"failing":"test"}`, api.Heartbeat{}, api.Heartbeat{}},
+	{"POST /api/v1/sleep/{id}", "", "", api.SleepQuestion{}, api.SleepStep{}},
+	{route: "POST /api/v1/backends/{id}/wake"},
 	{"POST /api/v1/agents/{name}", "/api/v1/agents/eu", `{}`, api.AgentReport{}, api.AgentBackends{}},
 	{"GET /api/v1/checks/{id}", "/api/v1/checks/b?app=web&type=http", "", nil, api.CheckSettings{}},
 	{"PATCH /api/v1/services/{app}", "/api/v1/services/web", `{"hard_limit":7}`, api.ServicePatch{}, api.Service{}},

@@ -26,8 +26,18 @@ func StartAgent(t testing.TB, b *Backend, pops []*POP, more ...string) *Agent {
 		"agent", "--id", b.ID(), "--app", "myapp", "--region", b.Region(), "--addr", b.Addr.String(),
 		"--pop", strings.Join(addrs, ","), "--check", "tcp interval=200ms timeout=5s rise=1 fall=1",
 	}, more...)
-	a := &Agent{Cmd: exec.Command(Binary, args...), Log: &LogBuffer{}, ended: make(chan struct{})}
-	a.Env = []string{"PATH=" + os.Getenv("PATH"), "GOCOVERDIR=" + os.Getenv("GOCOVERDIR"), "GORACE=halt_on_error=1 atexit_sleep_ms=0"}
+	cmd := exec.Command(Binary, args...)
+	cmd.Env = agentEnv()
+	return launchAgent(t, cmd, b.ID())
+}
+
+func agentEnv() []string {
+	return []string{"PATH=" + os.Getenv("PATH"), "GOCOVERDIR=" + os.Getenv("GOCOVERDIR"), "GORACE=halt_on_error=1 atexit_sleep_ms=0"}
+}
+
+func launchAgent(t testing.TB, cmd *exec.Cmd, backend string) *Agent {
+	t.Helper()
+	a := &Agent{Cmd: cmd, Log: &LogBuffer{}, ended: make(chan struct{})}
 	a.Stdout, a.Stderr = a.Log, a.Log
 	if err := a.Start(); err != nil {
 		t.Fatal(err)
@@ -39,7 +49,7 @@ func StartAgent(t testing.TB, b *Backend, pops []*POP, more ...string) *Agent {
 	t.Cleanup(func() {
 		a.Kill()
 		if t.Failed() {
-			t.Logf("agent of %s\n%s", b.ID(), a.Log.Digest())
+			t.Logf("agent of %s\n%s", backend, a.Log.Digest())
 		}
 	})
 	return a

@@ -132,7 +132,7 @@ func (l *Load) Full() gossip.Load {
 }
 
 func (l *Load) message(report route.Report) gossip.Load {
-	m := gossip.Load{Life: l.incarnation, Whole: report.Whole, Counts: report.Counts, Rates: encodeRates(report)}
+	m := gossip.Load{Life: l.incarnation, Whole: report.Whole, Counts: report.Counts, Rates: encodeRates(report), IsUrgent: report.IsUrgent}
 	for id, n := range m.Counts {
 		m.Counts[id] = min(max(n, 0), gossip.MaxLoadCount)
 	}

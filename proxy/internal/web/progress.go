@@ -14,21 +14,21 @@ import (
 
 // progress is what a request needs to judge how its client fares.
 type progress struct {
-	reading    atomic.Bool   // the answer has begun, and the next piece is awaited from the backend
-	isQueued   atomic.Bool   // it waits for a slot or a restart
-	cut        bool          // exchange.err is from the answer, not from an error page
 	headerWait time.Duration // 0 for a request with a body, whose upload takes time
 	afterBody  time.Duration // headerWait for a request with a body: since all of it came, and a backend was picked
 	callError  string        // see grpcServerErrors
+	reading    atomic.Bool   // the answer has begun, and the next piece is awaited from the backend
+	isQueued   atomic.Bool   // it waits for a slot or a restart
+	cut        bool          // exchange.err is from the answer, not from an error page
 
 	// Guarded by client.mu.
+	overdue         bool // it was counted while it waited
+	counted         bool
 	backend         *outcome.Streak // nil until one is picked
 	choice          route.Choice    // of that backend; it stays after the slot is released
 	since           time.Time       // of the first check that found the answer stalled; zero if it is not
 	length, longest time.Duration   // of the present wait for the backend, and of all
-	overdue         bool            // it was counted while it waited
-	counted         bool
-	drainedAt       time.Time // when the present drain has found the stream
+	drainedAt       time.Time       // when the present drain has found the stream
 }
 
 func (x *outbound) wait(length time.Duration) outcome.Wait {

@@ -73,6 +73,10 @@ var causes = map[string]func(*fakePOP){
 		p.addBackend("b", "db")
 		p.verdicts = []route.HealthStatus{{Backend: "a"}, {Backend: "b"}}
 	},
+	"start-failed": func(p *fakePOP) {
+		p.addBackend("a", "web")
+		p.rows.Registrations = append(p.rows.Registrations, row("registrations", "id", "a", "failing", "asleep: start failed (exit status 5): no such unit"))
+	},
 	"backends-down":        func(p *fakePOP) { p.apps = map[string]monitor.App{"web": {Down: []string{"a (down)"}}} },
 	"backends-unreachable": func(p *fakePOP) { p.unreached = []mesh.Fault{{App: "web", Error: "no route"}} },
 	"no-backend":           func(p *fakePOP) { p.addService("web", ":80") },

@@ -1,0 +1,34 @@
+package agent
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+func TestCommandKeepsTheEndOfItsOutput(t *testing.T) {
+	t.Setenv("EDGEPROXY_API_TOKEN", "secret")
+	c := runCommand(`printf '%2000s' ''; echo "token=$EDGEPROXY_API_TOKEN." >&2; exit 3`)
+	<-c.done()
+	eventually(t, "the output", func() bool { return strings.HasSuffix(c.lastOutput(), "token=.\n") })
+	if c.err == nil || c.err.Error() != "exit status 3" || len(c.lastOutput()) != maxOutput {
+		t.Errorf("the command ends with %v, and %d bytes are kept", c.err, len(c.lastOutput()))
+	}
+}
+
+func TestKillEndsTheChildrenOfACommandThatHangs(t *testing.T) {
+	pipe := filepath.Join(t.TempDir(), "pipe")
+	c := runCommand("mkfifo " + pipe + "; sleep 600 >" + pipe + " & wait")
+	eventually(t, "the pipe", func() bool { _, err := os.Stat(pipe); return err == nil })
+	child, err := os.Open(pipe) // returns when the child has opened it
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer child.Close()
+	c.kill()
+	<-c.done()
+	if n, _ := child.Read(make([]byte, 1)); n != 0 { // returns when the child has ended
+		t.Error("the child has written")
+	}
+}
