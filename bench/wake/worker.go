@@ -130,5 +130,6 @@ func proxydCommand(ctx context.Context, socket *os.File, to string, exitIdleTime
 	script := fmt.Sprintf("LISTEN_FDS=1 LISTEN_PID=$$ exec %s --exit-idle-time=%dms %s", proxyd, exitIdleTime.Milliseconds(), to)
 	cmd := exec.CommandContext(ctx, "sh", "-c", script)
 	cmd.ExtraFiles = []*os.File{socket}
+	cmd.SysProcAttr = &unix.SysProcAttr{Setpgid: true} // so that Ctrl-C reaches only the benchmark
 	return cmd
 }
