@@ -56,6 +56,7 @@ var optionChanges = []optionChange{
 	{flag: "keep-alive", to: "5s", back: "0s", apps: httpApps},
 	{flag: "plain", to: "serve", back: "redirect", apps: httpApps},
 	{flag: "replay", to: "true", back: "false", apps: httpApps},
+	{flag: "replay-from", to: "http", back: "", apps: []string{"httplink", unusedApp}},
 	{flag: "buffer", to: "true", back: "false", apps: httpApps},
 	{flag: "compress", to: "true", back: "false", apps: httpApps},
 	{flag: "cache", to: "true", back: "false", apps: httpApps},

@@ -53,9 +53,9 @@ func hostsOf(site *mesh.Service) []string {
 	return hosts
 }
 
-// Except returns the ways of which neither the site nor the target matches.
+// Except returns the ways of which neither the site nor a target matches.
 func (all Entrances) Except(matches func(app string) bool) Entrances {
-	return slices.DeleteFunc(slices.Clone(all), func(e entrance) bool { return matches(e.Site.App) || matches(e.Target.App) })
+	return slices.DeleteFunc(slices.Clone(all), func(e entrance) bool { return matches(e.Site.App) || matches(e.FirstTarget()) || matches(e.Target.App) })
 }
 
 // Restrict reports whether routes restrict a path on every way that leads to it, and on at least one.
@@ -96,7 +96,7 @@ func (all Entrances) check(path string) (isRestricted, isOpen bool) {
 		}
 		for _, host := range e.hosts {
 			d := e.table.Match(host, requested)
-			leadsThere := cmp.Or(d.To, e.Site.App) == e.Target.App || d.IfMissing == e.Target.App
+			leadsThere := cmp.Or(d.To, e.Site.App) == e.FirstTarget() || d.IfMissing == e.FirstTarget()
 			restricts := d.RefusesStrangers() || d.Status >= 400
 			isRestricted, isOpen = isRestricted || restricts, isOpen || leadsThere && !restricts
 		}

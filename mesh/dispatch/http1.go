@@ -14,7 +14,7 @@ func IsOnlyHTTP1(snap *mesh.Snapshot, app string) bool {
 			isTarget := snap.Sites[name] != nil || snap.NamedBy[name] != ""
 			return len(s.Listen) > 0 || !isTarget
 		}
-		return s.HTTP == mesh.H2C && slices.Contains(s.ServingApps(), app)
+		return s.HTTP == mesh.H2C && (slices.Contains(s.ServingApps(), app) || ReplayTargets(snap, name) != nil)
 	}
 	return !sendsOther(app) && !slices.ContainsFunc(Senders(snap, app), sendsOther)
 }

@@ -15,6 +15,8 @@ func TestIsOnlyHTTP1(t *testing.T) {
 		{"api", "", true},
 		{"blue", "api/send_to=blue", true},
 		{"blue", "tcp/http=1.1 tcp/send_to=blue", true},
+		{"blue", "web/replay=1 blue/restrict_replay_from=web", true},
+		{"blue", "tcp/http=h2c tcp/replay=1 blue/restrict_replay_from=tcp", false},
 		{"tcp", "", false},
 		{"api", "api/http=h2c", false},
 		{"blue", "web/send_to=blue tcp/fallback=blue", false},

@@ -17,7 +17,7 @@ func JobTime(snap *mesh.Snapshot, app string, idleTimeout time.Duration) (longes
 			continue
 		}
 		for _, w := range All(snap, site) {
-			if o := Options(site, w.Target); o.LongJobs && w.Names(app) {
+			if o := w.Options(); o.LongJobs && w.Names(app) {
 				longest = max(longest, cmp.Or(o.AnswerTimeout, o.IdleTimeout, idleTimeout))
 			}
 		}

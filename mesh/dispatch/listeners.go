@@ -74,7 +74,7 @@ func RoutedFrom(snap *mesh.Snapshot, app string) []string {
 	})
 }
 
-// Senders returns the other services that lead to an app by a route, --to or --fallback, sorted. A way may be blocked.
+// Senders returns the other services that lead to an app by a route, a replay, --to or --fallback, sorted. A way may be blocked.
 // The result must not be changed.
 func Senders(snap *mesh.Snapshot, app string) []string { return senders.Of(snap)[app] }
 

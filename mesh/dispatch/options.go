@@ -57,6 +57,14 @@ func Options(site, target *mesh.Service) mesh.Service {
 	return v
 }
 
+// Options returns the service by which the requests of the way go to its target.
+func (w Way) Options() mesh.Service {
+	if w.Router != nil {
+		return ReplayOptions(w.Router, w.Target)
+	}
+	return Options(w.Site, w.Target)
+}
+
 // Setting is an option that holds on a way.
 type Setting struct {
 	*schema.Column
@@ -66,7 +74,7 @@ type Setting struct {
 
 // Settings returns the HTTP options and timeouts of Options that the site or the target sets.
 func (w Way) Settings() (all []Setting) {
-	options := Options(w.Site, w.Target)
+	options := w.Options()
 	for _, c := range inherited {
 		s, isOff := Setting{&c, c.Field.Show(&options), w.Site.App}, w.Target.HTTP == "" && slices.Contains(w.Target.Off, c.Key())
 		if s.Value == c.Field.Show(w.Target) {

@@ -22,7 +22,7 @@ func RegionalApps(snap *mesh.Snapshot) []string {
 			continue
 		}
 		for _, w := range Needed(snap, site) {
-			if o := Options(site, w.Target); !o.RegionalQueues || o.HTTP == mesh.H2C {
+			if o := w.Options(); !o.RegionalQueues || o.HTTP == mesh.H2C {
 				continue
 			}
 			for _, app := range w.Apps {

@@ -9,6 +9,7 @@
 //
 // A way has three steps. The listener names a service, the site. A route may name another one, the target. The --to
 // and --fallback of the target name the apps. Nothing leads further: not the routes of a target, nor the --to of an app.
+// Only a replay can give a request a second target (replay.go).
 //
 // The package reads only services, so its cost does not grow with the backends. It leaves their health and choice to
 // package route, and the settings of a path to package httproute.
@@ -29,6 +30,7 @@ type Way struct {
 	Site   *mesh.Service   // that the clients connect to; it need not speak HTTP
 	Route  httproute.Route // that names the target; only All sets it
 	Target *mesh.Service   // Site, unless a route names another app
+	Router *mesh.Service   // the options of the first target, if its replay leads to Target; otherwise nil
 	Apps   []App           // those of the target's --to or else its own, and then its fallback
 
 	IsLogin bool // the target is asked as a login server, so its client rules and its maintenance do not apply
@@ -59,6 +61,7 @@ func Find(snap *mesh.Snapshot, site *mesh.Service, host, path string) (_ Way, d 
 }
 
 // All returns the ways of a site: its own, unless routes take all requests, and one for each target of each route.
+// Their Replays follow.
 func All(snap *mesh.Snapshot, site *mesh.Service) (all []Way) {
 	if site.Routes.UsesOwnApp(site.App, site.SNI) {
 		all = append(all, To(snap, site, ""))
@@ -68,7 +71,11 @@ func All(snap *mesh.Snapshot, site *mesh.Service) (all []Way) {
 		w.Route = r
 		all = append(all, w)
 	}
-	return all
+	var replays []Way
+	for _, w := range all {
+		replays = append(replays, w.Replays(snap)...)
+	}
+	return append(all, replays...)
 }
 
 // Needed returns All, and the ways to the site's login servers. Those must work, but no visitor takes them.
@@ -153,11 +160,18 @@ func (b Block) String() string {
 }
 
 func (w Way) String() string {
-	if w.Route.Path == "" {
-		return "the service " + w.Site.App
+	name := "the service " + w.Site.App
+	if w.Route.Path != "" {
+		name = fmt.Sprintf("the route %s of %s", w.Route.Pattern, w.Site.App)
 	}
-	return fmt.Sprintf("the route %s of %s", w.Route.Pattern, w.Site.App)
+	if w.Router != nil {
+		return "a replay behind " + name
+	}
+	return name
 }
+
+// FirstTarget returns the app of the target, or that of the router if a replay leads there.
+func (w Way) FirstTarget() string { return cmp.Or(w.Router, w.Target).App }
 
 // Open returns the names of the apps that are not blocked.
 func (w Way) Open() []string { return w.names(func(a App) bool { return a.Cause == "" }) }

@@ -1,0 +1,76 @@
+package dispatch
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
+)
+
+// A router is a service whose app sends requests to another app by the header Fly-Replay. That app agrees by --replay-from.
+
+// ReplayTargets returns the other apps whose --replay-from names a service. The result must not be changed.
+func ReplayTargets(snap *mesh.Snapshot, router string) []string {
+	return replayTargets.Of(snap)[router]
+}
+
+var replayTargets = mesh.NewDerived(func(snap *mesh.Snapshot) map[string][]string {
+	byRouter := map[string][]string{}
+	for i := range snap.Services {
+		if s := &snap.Services[i]; s.ReplayFrom != "" && s.ReplayFrom != s.App {
+			byRouter[s.ReplayFrom] = append(byRouter[s.ReplayFrom], s.App)
+		}
+	}
+	return byRouter
+})
+
+// Replays returns the ways on which the target of w can send its requests on. A request is replayed only once.
+func (w Way) Replays(snap *mesh.Snapshot) (all []Way) {
+	router := w.Options()
+	if w.Router != nil || !router.Replay || router.HTTP == "" || snap.Closed[router.App] != "" {
+		return nil
+	}
+	for _, app := range ReplayTargets(snap, router.App) {
+		next, block := To(snap, w.Site, app), ReplayBlock(snap, router.App, app)
+		next.Route, next.Router = w.Route, new(router)
+		for i := range next.Apps {
+			next.Apps[i].Block = cmp.Or(block, next.Apps[i].Block)
+		}
+		all = append(all, next)
+	}
+	return all
+}
+
+// ReplayBlock returns the setting that keeps the replays of a router from another app, if there is one.
+func ReplayBlock(snap *mesh.Snapshot, router, app string) Block {
+	switch target := snap.Service(app); {
+	case snap.Closed[app] != "":
+		return Block{fmt.Sprintf("app %s is closed: %s", app, snap.Closed[app]), "the target of a replay does not need --private"}
+	case target.ReplayFrom != router:
+		return Block{Cause: fmt.Sprintf("app %s lacks --replay-from %s", app, router)}
+	case len(target.Routes) > 0:
+		return Block{fmt.Sprintf("app %s has routes, which a replay would skip", app), "move them to the site that visitors connect to"}
+	}
+	return Block{}
+}
+
+// FollowsReplays reports whether a service has the option replay, or inherits it from any site.
+func FollowsReplays(snap *mesh.Snapshot, app string) bool {
+	s := snap.Service(app)
+	passesItOn := func(site string) bool { return Options(new(snap.Service(site)), &s).Replay }
+	return s.Replay || slices.ContainsFunc(RoutedFrom(snap, app), passesItOn)
+}
+
+// ReplayOptions returns the service by which a replayed request goes to its target. It has the timeouts and HTTP options
+// of the router, but none that could choose another backend, or keep the response for another client.
+func ReplayOptions(router, target *mesh.Service) mesh.Service {
+	v := *router
+	v.App, v.SendTo, v.Fallback = target.App, target.SendTo, target.Fallback
+	v.HTTP = cmp.Or(target.HTTP, router.HTTP)
+	v.AccessLog = target.AccessLog || router.AccessLog
+	v.Routes, v.Match, v.Retry = nil, nil, false
+	v.AffinityCookie, v.AffinityKey = false, ""
+	v.Cache, v.EarlyHints = false, false
+	return v
+}
