@@ -184,6 +184,9 @@ func (s *shownSite) targetText(t shownTarget) string {
 	if t.Site != s.Service.App {
 		title += ", behind routes of " + t.Site
 	}
+	if t.way.Router != nil {
+		title = t.App + ", by replays of " + t.way.Router.App
+	}
 	if t.way.IsLogin {
 		title += ", the login server"
 	}

@@ -106,6 +106,9 @@ func explainAtSite(ctx context.Context, pop explainer, client netip.Addr, u *url
 	if dispatch.Options(s, way.Target).AffinityCookie && details.KeyHash == 0 && e.Match == "" {
 		e.Conditions = append(e.Conditions, "A browser with the affinity cookie keeps its backend.")
 	}
+	for _, next := range way.Replays(snap) {
+		e.Conditions = append(e.Conditions, describeReplay(next))
+	}
 	request := explainedRequest{httproute.NewTable(s.Routes), &d, dispatch.Host(u), path}
 	if b, err := pop.Backend(ctx, e.Chosen); err == nil && b.PHP != "" { // it fails if no backend was chosen
 		e.Conditions = append(e.Conditions, request.phpConditions(b)...)
@@ -116,6 +119,15 @@ func explainAtSite(ctx context.Context, pop explainer, client netip.Addr, u *url
 		e.Conditions = append(e.Conditions, describeEndpoint(b, &d)...)
 	}
 	return e, nil
+}
+
+// describeReplay says what happens if the app sends the request on by a way.
+func describeReplay(w dispatch.Way) string {
+	result := "that app gets the request; --app " + w.Target.App + " explains its client rules and backends"
+	if len(w.Open()) == 0 {
+		result = "the request fails, because " + w.Apps[0].Cause
+	}
+	return fmt.Sprintf("If the app responds with Fly-Replay: app=%s, %s.", w.Target.App, result)
 }
 
 // explainedRequest is a request that has passed its own routes.

@@ -70,7 +70,7 @@ func CheckPHP(b *mesh.Backend, services []mesh.Service) error {
 	}
 	senders := slices.DeleteFunc(slices.Clone(services), func(s mesh.Service) bool { return !slices.Contains(s.ServingApps(), b.App) })
 	for _, s := range senders {
-		isOpenByDefault := len(senders) == 1 && !s.Routed && !s.Private
+		isOpenByDefault := len(senders) == 1 && !s.IsMarkedAsTarget() && !s.Private
 		takesClients := len(s.Listen) > 0 || isOpenByDefault
 		if takesClients && s.HTTP == "" {
 			return &mesh.FieldError{Field: "php", Message: "the service " + s.App + " does not read requests; give it --website or --http first"}

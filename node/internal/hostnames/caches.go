@@ -77,7 +77,7 @@ func appsWithSessions(snap *mesh.Snapshot) map[string]bool {
 			continue
 		}
 		for _, way := range dispatch.All(snap, &snap.Services[i]) {
-			hasSessions := bindsSessions(dispatch.Options(way.Site, way.Target))
+			hasSessions := bindsSessions(way.Options())
 			for _, app := range way.Apps {
 				apps[app.Name] = apps[app.Name] || hasSessions
 			}

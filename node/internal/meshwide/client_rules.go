@@ -153,10 +153,10 @@ func (r *ClientRules) Find(client netip.Addr, app string) *mesh.ClientRule {
 	return r.server.AccessRule(client, r.listenerApp(app))
 }
 
-// listenerApp returns the app whose rules apply to the listener or route that serves this app: the app itself, or ""
+// listenerApp returns the app whose rules apply to the listener, route or replay that serves this app: the app itself, or ""
 // for a default listener of several apps.
 func (r *ClientRules) listenerApp(app string) string {
-	if s := r.router.Snapshot().Service(app); len(s.Listen) > 0 || s.Routed || r.cfg.App == app {
+	if s := r.router.Snapshot().Service(app); len(s.Listen) > 0 || s.IsMarkedAsTarget() || r.cfg.App == app {
 		return app
 	}
 	return ""

@@ -54,8 +54,8 @@ func (s *state) riskOf(app string, kind risks) string {
 			case len(s.entryPoints(name)) == 0 || !slices.Contains(w.Open(), app):
 			case site.HTTP == "":
 				return kind.withoutHTTP
-			case w.Target.HTTP != mesh.H2C && !dispatch.Options(w.Site, w.Target).Buffer:
-				return kind.withoutBuffer + "; give the service " + w.Target.App + " --buffer"
+			case w.Target.HTTP != mesh.H2C && !w.Options().Buffer:
+				return kind.withoutBuffer + "; give the service " + w.FirstTarget() + " --buffer"
 			}
 		}
 	}

@@ -1,6 +1,7 @@
 package effects
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -70,7 +71,7 @@ func (s *state) mistakes(changed map[string]bool) (all []mistake) {
 	}
 	for i := range s.Services {
 		v := &s.Services[i]
-		if !slices.ContainsFunc(append(v.ServingApps(), v.App), func(app string) bool { return changed[app] }) {
+		if !slices.ContainsFunc(append(v.ServingApps(), v.App, cmp.Or(v.ReplayFrom, v.App)), func(app string) bool { return changed[app] }) {
 			continue
 		}
 		for _, m := range warnings.PolicyMistakes(s.Snapshot, v.App) {
@@ -122,7 +123,7 @@ func (s *state) checkRule(r mesh.ClientRule, add func(missingApp, format string,
 		add("", "the rule that %s has no effect: there is no app %q; write one rule for each app", ruleOf(r), r.App)
 	case !exists:
 		add(r.App, "the rule that %s has no effect: there is no such app", ruleOf(r))
-	case dispatch.HasRule(s.Snapshot, r.App):
+	case dispatch.HasRule(s.Snapshot, r.App), s.Service(r.App).ReplayFrom != "":
 	case len(s.Service(r.App).Listen) == 0 && len(dispatch.RoutedFrom(s.Snapshot, r.App)) == 0:
 		add("", "the rule that %s has no effect: the app has no listener of its own; give it one with --listen, or name the service that its clients use", ruleOf(r))
 	}

@@ -59,9 +59,11 @@ func (s Services) snapshotOf(tx *sqlite.Tx) (*mesh.Snapshot, error) {
 // checkUnused returns an error if another service needs an app, or an agent would register its backend again.
 // An expired backend counts too, because its agent may only be cut off.
 func checkUnused(snap *mesh.Snapshot, app string) error {
-	if senders := dispatch.Senders(snap, app); len(senders) > 0 {
-		return fmt.Errorf("%w: the service %s uses app %s; first remove that route, --to or --fallback\nto see it: edgeproxy service show %s",
-			api.ErrConflict, senders[0], app, shellescape.Quote(senders[0]))
+	for _, sender := range dispatch.Senders(snap, app) {
+		if s := snap.Service(sender); slices.Contains(s.ServingApps(), app) || slices.Contains(s.Routes.Targets(), app) { // a router has no such row
+			return fmt.Errorf("%w: the service %s uses app %s; first remove that route, --to or --fallback\nto see it: edgeproxy service show %s",
+				api.ErrConflict, sender, app, shellescape.Quote(sender))
+		}
 	}
 	var registered []string
 	for b := range snap.OfApp(app) {

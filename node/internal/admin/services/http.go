@@ -25,8 +25,9 @@ func WithDefaults(set api.ServicePatch, old mesh.Service) api.ServicePatch {
 	if set.HTTP = new(string(version)); version == "" {
 		return set
 	}
-	if routed := *cmp.Or(set.Routed, &old.Routed); routed && set.SNI == nil && set.Listen == nil {
-		return set // only routes lead to it
+	isTarget := *cmp.Or(set.Routed, &old.Routed) || *cmp.Or(set.ReplayFrom, &old.ReplayFrom) != ""
+	if isTarget && set.SNI == nil && set.Listen == nil {
+		return set // only routes or replays lead to it
 	}
 	if set.Mode == nil && !old.Mode.TLS() && (len(old.Listen) == 0 || set.SNI != nil) {
 		set.Mode = new(string(mesh.TLSTerminate))

@@ -54,12 +54,15 @@ func (s Services) List() []api.Service {
 	return all
 }
 
-// appsOf returns the apps at the end of all ways of a service, or nil if it can only have its own.
+// appsOf returns the apps at the end of the ways of a service without replays, or nil if it can only have its own.
 func appsOf(snap *mesh.Snapshot, service *mesh.Service) (all []api.ServiceApp) {
 	if len(service.Routes) == 0 && service.SendTo == nil && service.Fallback == "" {
 		return nil
 	}
 	for _, w := range dispatch.All(snap, service) {
+		if w.Router != nil { // the app chooses these requests, so they have no percentage
+			continue
+		}
 		for _, app := range w.Apps {
 			all = append(all, api.ServiceApp{App: app.Name, Route: w.Route.Pattern.String(), Target: w.Target.App,
 				Percent: 100 * float64(app.Parts) / mesh.AllParts, Fallback: app.IsFallback, Blocked: app.Cause})

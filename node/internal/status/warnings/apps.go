@@ -45,6 +45,7 @@ var appKinds = []kind{
 	{id: "invalid-rows", severity: risk, command: "edgeproxy check", find: invalidRows},
 	{id: "forwarded-headers", severity: advice, local: true, find: forwardedHeaders},
 	{id: "service-policy", severity: advice, command: "edgeproxy service list", find: servicePolicies},
+	{id: "replay-ignored", severity: advice, local: true, polled: true, find: ignoredReplays},
 	{id: "site-has-no-listener", severity: advice, find: sitesWithoutListener},
 	{id: "weight-zero", severity: advice, command: "edgeproxy backend drain ID", find: weightZero},
 	{id: "replicas-unused", severity: advice, find: func(v *view) []api.Warning { return SpreadAdvice(v.POP.Unspread()) }},
@@ -257,7 +258,7 @@ func sitesWithoutListener(v *view) (all []api.Warning) {
 			", and the default listener refuses every client; if the app is meant for clients, give it a service with --listen, or with --default"})
 	}
 	for _, s := range v.snap.Services {
-		if s.App == waiting || s.HTTP == "" || len(s.Listen) > 0 || s.Routed || v.snap.Closed[s.App] != "" || v.snap.NamedBy[s.App] != "" {
+		if s.App == waiting || s.HTTP == "" || len(s.Listen) > 0 || s.IsMarkedAsTarget() || v.snap.Closed[s.App] != "" || v.snap.NamedBy[s.App] != "" {
 			continue
 		}
 		if !v.Listener.Serves(v.snap, s.App) {

@@ -168,7 +168,10 @@ var causes = map[string]func(*fakePOP){
 	"forwarded-headers": func(p *fakePOP) {
 		p.rows.Services, p.facts.HTTPClients = [][]any{row("services", "app", "web", "listen", ":443", "mode", "tls-terminate", "sni", "*")}, []string{"web"}
 	},
-	"service-policy":       func(p *fakePOP) { p.addService("web", ":80", "fallback", "nothing") },
+	"service-policy": func(p *fakePOP) { p.addService("web", ":80", "fallback", "nothing") },
+	"replay-ignored": func(p *fakePOP) {
+		p.facts.Requests = map[string]proxy.RequestStats{"web": {IgnoredReplayAt: time.Now()}}
+	},
 	"site-has-no-listener": func(p *fakePOP) { p.addService("web", "", "http", "1.1") },
 	"replicas-unused":      func(p *fakePOP) { p.unspread = []mesh.Backend{{ID: "a", Host: "web", Healthy: true}} },
 	"weight-zero":          func(p *fakePOP) { p.addBackend("a", "web", "weight", int64(0)) },

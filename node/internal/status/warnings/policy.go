@@ -66,7 +66,7 @@ func hasTCPFallback(snap *mesh.Snapshot, app string) bool {
 
 func servicePolicies(v *view) (all []api.Warning) {
 	for _, s := range v.snap.Services {
-		if hasPolicy(s) {
+		if hasPolicy(s) || s.ReplayFrom != "" {
 			for _, m := range PolicyMistakes(v.snap, s.App) {
 				all = append(all, api.Warning{App: s.App, Subject: m.Text, Text: m.Text})
 			}
@@ -92,7 +92,7 @@ func primaries(v *view, s mesh.Service) (ids []string) {
 	return ids
 }
 
-// PolicyMistake is a value of --checks, --to or --fallback that cannot work as it is.
+// PolicyMistake is a value of --checks, --to, --fallback or --replay-from that cannot work as it is.
 type PolicyMistake struct {
 	Text       string
 	MissingApp string // the app without backends, if that is the cause
@@ -106,6 +106,9 @@ func PolicyMistakes(snap *mesh.Snapshot, service string) (all []PolicyMistake) {
 	s := snap.Service(service)
 	if s.Checks != "" && s.Check != nil && s.Check.Kind == mesh.CheckOff {
 		add("", "--checks %s needs a health check, or no backend gets clients; set --health-check", s.Checks)
+	}
+	if why := whyNoReplays(snap, &s); why != "" {
+		add("", "--replay-from %s has no effect: %s", s.ReplayFrom, why)
 	}
 	for _, a := range dispatch.To(snap, &s, "").Apps {
 		isSpare := a.Parts == 0 && !a.IsFallback && !a.OnlyByRule

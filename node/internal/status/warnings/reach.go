@@ -85,6 +85,8 @@ func (d DefaultListener) Reach(snap *mesh.Snapshot, app string) string {
 	switch {
 	case len(places) == 0 && app == "":
 		return "no listener of this POP serves " + subject + "; set its app with --app"
+	case len(places) == 0 && snap.Service(app).ReplayFrom != "":
+		return fmt.Sprintf("%s gets the requests that %s sends it by Fly-Replay", subject, snap.Service(app).ReplayFrom)
 	case len(places) == 0 && snap.NamedBy[app] != "":
 		return fmt.Sprintf("%s gets only the clients that the service %s sends it", subject, snap.NamedBy[app])
 	case len(places) == 0 && (snap.Service(app).Routed || len(dispatch.RoutedFrom(snap, app)) > 0):

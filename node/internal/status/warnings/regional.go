@@ -64,7 +64,7 @@ func rowAgainstGuests(snap *mesh.Snapshot, s *mesh.Service) string {
 	}
 	hasLimit := false
 	for _, w := range dispatch.All(snap, s) {
-		if o := dispatch.Options(s, w.Target); !o.RegionalQueues || o.HTTP == mesh.H2C {
+		if o := w.Options(); !o.RegionalQueues || o.HTTP == mesh.H2C {
 			continue
 		}
 		for _, app := range w.Apps {

@@ -55,6 +55,18 @@ func TestWhichWaysBypassARestriction(t *testing.T) {
 	}
 }
 
+func TestAReplayCanBypassARestriction(t *testing.T) {
+	for routes, want := range map[string]int{"/ping status=200": 1, "/admin allow=DE": 0} { // of the router
+		var p fakePOP
+		p.addService("office", ":80", "http", "1.1", "restrict_routes", "/ to=tenants\n/admin allow=DE")
+		p.addService("router", ":81", "http", "1.1", "replay", "1", "restrict_routes", routes)
+		p.addService("tenants", "", "restrict_replay_from", "router")
+		if got := Bypasses(mesh.NewSnapshot(mesh.POP{}, p.rows, nil)); len(got) != want {
+			t.Errorf("with %q: %v", routes, got)
+		}
+	}
+}
+
 func TestManyBypassesOfOneAppAreCounted(t *testing.T) {
 	var p fakePOP
 	p.addService("web", ":80", "http", "1.1", "restrict_routes", "/admin status=404\n/login rate_limit=1/1m")

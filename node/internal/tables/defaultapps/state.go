@@ -155,6 +155,8 @@ func (s State) Obstacle(app string) string {
 		return snap.Closed[app]
 	case len(snap.Service(app).Listen) > 0:
 		return "it has a listener of its own (--listen)"
+	case snap.Service(app).ReplayFrom != "":
+		return "it is the target of replays (--replay-from)"
 	case snap.NamedBy[app] != "":
 		return "the service " + snap.NamedBy[app] + " sends it clients (--to or --fallback)"
 	}
