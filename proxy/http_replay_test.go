@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
@@ -179,6 +180,7 @@ func TestATenantsResponseIsPrivateAndBindsOnlyTheRouter(t *testing.T) {
 
 // The router's page has expired, and by now the URL belongs to a tenant.
 func TestATenantReplacesTheExpiredPageOfItsRouter(t *testing.T) {
+	needs.Slow(t)
 	for _, directive := range []string{"stale-if-error=3600", "stale-while-revalidate=3600"} {
 		t.Run(directive, func(t *testing.T) {
 			t.Parallel()
