@@ -11,8 +11,6 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
-	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
 	"github.com/edgeproxy/edgeproxy/proxy/outcome"
 )
 
@@ -126,31 +124,6 @@ func TestALoginServerCannotReplayToAnotherApp(t *testing.T) {
 	b.replayed(t, "/", toAcme).expect(t, 502, "")
 }
 
-// routingScript is PHP whose front controller is a router.
-type routingScript struct{}
-
-func (routingScript) RoundTrip(*http.Request) (*http.Response, error) {
-	header := http.Header{httpmsg.FileImplied: {httpmsg.FileFrontScript}, "Fly-Replay": {toAcme}}
-	return &http.Response{StatusCode: http.StatusOK, Header: header, Body: http.NoBody}, nil
-}
-
-// The POP checks the login of a script that the path does not name only after that has responded.
-func TestAReplaySkipsNoLoginOfTheRoutersScript(t *testing.T) {
-	for routes, want := range map[string]int{"/index.php user=ann:HASH": 403, "/other.php user=ann:HASH": 200} {
-		web := withRoutes(t, site("web"), routes)
-		web.Replay = true
-		targets := []target{deadBackend(t, "router"), tenantBackend(t, "acme")}
-		r := startSites(t, setup{quiet: true, targets: targets, Directory: func(*mesh.Backend) http.RoundTripper { return routingScript{} }}, web)
-		snap := snapshot(t, targets)
-		router := *snap.Backends.Get("router")
-		router.Files, router.PHP = "/srv/site", "unix:/run/php.sock"
-		meshtest.AddBackends(&snap.Backends, router)
-		r.router.Update(snap, time.Now())
-		r.setServices(nil, tenantsService, web)
-		r.browser(t, "HTTP/1.1").get(t, "/a").expect(t, want, "")
-	}
-}
-
 func TestNothingStandsInForATenant(t *testing.T) {
 	for _, standIn := range []string{"spare", "/jump"} {
 		_, b := startRouter(t, withRoutes(t, site("web"), "/ to=web if_missing="+standIn), replaying, namedBackends(t, "spare-1")...)
@@ -200,7 +173,7 @@ func TestATenantReplacesTheExpiredPageOfItsRouter(t *testing.T) {
 			})
 			_, b := startRouter(t, cachingService(t), router, tenant.of("tenants"))
 			b.get(t, "/").expect(t, 200, "for sale")
-			awaitTrue(t, "the visitor gets the tenant's page", func() bool { return b.get(t, "/").text == "tenant" })
+			awaitTrue(t, "the visitor gets the tenant's page", func() bool { return b.get(t, "/").expect(t, 200, "").text == "tenant" })
 		})
 	}
 }

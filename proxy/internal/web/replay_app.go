@@ -8,7 +8,6 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
-	"github.com/edgeproxy/edgeproxy/mesh/httproute"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/failure"
 	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
@@ -25,9 +24,6 @@ func (x *outbound) leaveRouter(app string, out *http.Request) error {
 	snap := x.server.cfg.Router.Snapshot()
 	if x.asksLogin { // a tenant's 200 would admit the client
 		return failure.Replay.Because(errors.New("a login server cannot name another app in " + replayHeader))
-	}
-	if x.awaitsScriptLogin() {
-		return failure.Denied.Because(errors.New("the router's script needs a login that the path does not need, and a replay would skip it"))
 	}
 	if block := dispatch.ReplayBlock(snap, x.route.App, app); block.Cause != "" {
 		return failure.Replay.Because(fmt.Errorf("%s names another app, but %s", replayHeader, logged(block.String())))
@@ -47,15 +43,6 @@ func (x *outbound) leaveRouter(app string, out *http.Request) error {
 		return failure.Maintenance
 	}
 	return nil
-}
-
-// awaitsScriptLogin reports whether the script that has responded needs a login that only refuseServed would check.
-func (x *outbound) awaitsScriptLogin() bool {
-	if x.entry.routes == nil || x.files.served == (httproute.Served{}) {
-		return false
-	}
-	script := x.entry.routes.MatchServed(x.host, x.path(), x.files.served, &x.rules)
-	return script.Has(httproute.LogsIn) && script.Guard() != x.rules.Guard()
 }
 
 // countRouter adds the router's response to its outcomes, as for a login server. Otherwise they would hold only its
