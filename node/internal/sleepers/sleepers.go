@@ -213,12 +213,15 @@ func (s *Sleepers) recordSurvey(sums map[string]wake.Usage, began time.Time) {
 func describe(router *route.Router, name string, demands []wake.Demand, now time.Time) wake.App {
 	snap := router.Snapshot()
 	own, site := snap.Service(name), snap.Service(cmp.Or(snap.SiteOf(name), snap.NamedBy[name], name))
+	if own.ReplayFrom != "" { // the router's timeouts apply
+		site, own.QueueTimeout = snap.Service(own.ReplayFrom), 0
+	}
 	app := wake.App{
 		Demands: demands, Region: snap.Self.Region, Wait: cmp.Or(own.QueueTimeout, site.QueueTimeout, wake.DefaultWait),
 		HasKey: own.AffinityKey != "" || site.AffinityKey != "",
 	}
 	ttl := cmp.Or(own.AffinityTTL, site.AffinityTTL)
-	bindsClients := func(s mesh.Service) bool { return s.AffinityCookie || s.Replay }
+	bindsClients := func(s mesh.Service) bool { return s.AffinityCookie || s.Replay || s.ReplayFrom != "" }
 	app.IsPooled = ttl != nil && *ttl == 0 && !app.HasKey && !bindsClients(own) && !bindsClients(site)
 	for b := range snap.Backends.OfApp(name) {
 		_, connections, why := router.Load(b, now)
