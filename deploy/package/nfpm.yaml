@@ -20,6 +20,7 @@ contents:
   - { src: dist/package/edgeproxy, dst: /usr/bin/edgeproxy, file_info: { mode: 0755 } }
   - { src: dist/package/edgeproxy.service, dst: /usr/lib/systemd/system/edgeproxy.service }
   - { src: deploy/edgeproxy-docker.service, dst: /usr/lib/systemd/system/edgeproxy-docker.service, file_info: { mode: 0644 } }
+  - { src: deploy/edgeproxy-agent@.service, dst: /usr/lib/systemd/system/edgeproxy-agent@.service, file_info: { mode: 0644 } }
   - { src: cmd/edgeproxy/internal/setup/edgeproxy.yaml, dst: /usr/share/edgeproxy/edgeproxy.yaml, file_info: { mode: 0644 } }
   - { src: deploy/edgeproxy-overlay.conf, dst: /usr/share/edgeproxy/edgeproxy-overlay.conf, file_info: { mode: 0644 } }
   - { src: deploy/edgeproxy-agent.service, dst: /usr/share/edgeproxy/edgeproxy-agent.service, file_info: { mode: 0644 } }

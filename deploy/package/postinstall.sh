@@ -12,32 +12,52 @@ own_unit=/etc/systemd/system/edgeproxy.service
 
 main_pid() { systemctl show --property=MainPID --value edgeproxy; }
 
+# logged TEXT prints the lines with TEXT that the POP has logged since the time $began.
+logged() { journalctl --quiet --output=cat --since="@$began" --unit=edgeproxy | grep -F "$1"; }
+
 # hand_over asks the running POP to pass its sockets to the new version, and says what came of it.
+# The POP first waits up to 60 s if its clients wait for a sleeping backend. It logs a refusal at once.
 hand_over() {
 	old=$(main_pid)
 	began=$(date +%s)
+	said_why=false
 	systemctl kill --signal=USR2 --kill-who=main edgeproxy
-	for _ in $(seq 100); do
+	while [ $(($(date +%s) - began)) -le 70 ]; do
+		sleep 0.2
 		new=$(main_pid)
+		if logged 'upgrade failed'; then
+			echo "edgeproxy: the POP has not handed over, and the OLD version still runs. The line above says why."
+			return
+		fi
 		if [ "$new" != "$old" ] && [ "$new" != 0 ]; then
 			echo "edgeproxy: the POP has handed over to process $new. Open connections go on. \"edgeproxy status\" shows its version."
 			return
 		fi
-		sleep 0.1
+		if ! $said_why && logged 'wait for a sleeping backend' >/dev/null; then
+			echo "edgeproxy: clients wait for a sleeping backend, so the POP waits up to 60 s before it hands over."
+			said_why=true
+		fi
 	done
-	echo "edgeproxy: the POP has not handed over within 10 s, and the OLD version still runs; \"journalctl -u edgeproxy\" says why."
-	journalctl --quiet --output=cat --since="@$began" "_PID=$old" | grep -F 'upgrade failed' ||
-		echo "edgeproxy: A POP with strict_limits never hands over. Restart it: systemctl restart edgeproxy"
+	echo "edgeproxy: the POP has not handed over within 70 s, and the OLD version still runs; \"journalctl -u edgeproxy\" says why."
+	echo "edgeproxy: A POP with strict_limits never hands over. Restart it: systemctl restart edgeproxy"
 }
 
-# restart_agent starts the new version of the Docker agent if that runs. SIGHUP ends the old one
-# before it can unregister its containers, so they keep their clients.
-restart_agent() {
-	systemctl --quiet is-active edgeproxy-docker || return 1
-	systemctl kill --signal=HUP --kill-who=main edgeproxy-docker
-	if systemctl restart edgeproxy-docker; then
-		echo "edgeproxy: the Docker agent has restarted. Its containers keep their clients."
-	fi
+# running_agents prints the units of the agents that run.
+running_agents() {
+	systemctl list-units --state=active --plain --no-legend --full edgeproxy-docker.service 'edgeproxy-agent@*.service' | cut -d ' ' -f 1
+}
+
+# restart_agents starts the new version of each agent that runs, and fails if none does. SIGHUP ends
+# the old one before it can unregister its backends, so they keep their clients.
+restart_agents() {
+	agents=$(running_agents)
+	for agent in $agents; do
+		systemctl kill --signal=HUP --kill-who=main "$agent"
+		if systemctl restart "$agent"; then
+			echo "edgeproxy: $agent has restarted. Its backends keep their clients."
+		fi
+	done
+	[ -n "$agents" ]
 }
 
 getent group edgeproxy >/dev/null || groupadd --system edgeproxy
@@ -66,10 +86,10 @@ if [ -d /run/systemd/system ]; then
 		if [ ! -e "$own_unit" ]; then
 			hand_over
 		fi
-		restart_agent || true
+		restart_agents || true
 		exit 0
 	fi
-	if restart_agent && ! grep -q '^cluster_key' "$config"; then
+	if restart_agents && ! grep -q '^cluster_key' "$config"; then
 		exit 0 # this machine needs no POP
 	fi
 fi

@@ -5,6 +5,8 @@ set -e
 if [ "$1" = remove ] || [ "$1" = 0 ]; then
 	if [ -d /run/systemd/system ]; then
 		systemctl --quiet disable --now edgeproxy-docker
+		systemctl stop 'edgeproxy-agent@*.service'
+		systemctl --quiet disable edgeproxy-agent@.service # all its instances
 	fi
 	if [ -d /run/systemd/system ] && [ ! -e /etc/systemd/system/edgeproxy.service ]; then
 		systemctl --quiet disable --now edgeproxy
