@@ -35,6 +35,8 @@ type guide struct {
 	mesh     bool   // they join before the page, by the section "Start" of guides/first-mesh.md
 	meshFrom string // they join in that way before this section of the page
 	joins    bool   // the page has the commands by which they join
+
+	pair bool // the page has only eu and us, and prepare lets them join
 }
 
 // guides are the pages in docs that are not in docs/guides, or need more than the zero value.
@@ -56,6 +58,7 @@ var guides = map[string]guide{
 	"guides/nat.md":        {mesh: true},
 	"guides/nearest.md":    {mesh: true},
 	"guides/postgresql.md": {mesh: true, prepare: (*guideStage).startPatroniAPI},
+	"guides/sleep.md":      {pair: true, fresh: true, prepare: (*guideStage).prepareSleeper, check: (*guideStage).checkSleeper},
 	"guides/wireguard.md":  {mesh: true},
 }
 
@@ -63,6 +66,9 @@ var guides = map[string]guide{
 func (g guide) machineCount() int {
 	if g.mesh || g.meshFrom != "" || g.joins {
 		return len(guideMachines)
+	}
+	if g.pair {
+		return 2
 	}
 	return 1
 }
@@ -140,7 +146,7 @@ func allGuides(t *testing.T) map[string]guide {
 	return all
 }
 
-// guideStage is what the manual takes for granted: one machine or three, each with the packages and an app at
+// guideStage is what the manual takes for granted: one to three machines, each with the packages and an app at
 // 127.0.0.1:3000, a certificate authority, and names below example.com that resolve to the POPs.
 // On a machine, they resolve to that machine.
 type guideStage struct {

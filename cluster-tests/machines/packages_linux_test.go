@@ -106,6 +106,13 @@ func TestPackages(t *testing.T) {
 		}
 	})
 
+	t.Run("upgrade while a backend starts", func(t *testing.T) { upgradeDuringStart(t, us) })
+
+	t.Run("a refused upgrade", func(t *testing.T) {
+		out := us.run("cd /etc/edgeproxy && cp edgeproxy.yaml /root/ && echo '[' >>edgeproxy.yaml && " + afterInstall + " && cp /root/edgeproxy.yaml .")
+		harness.ExpectWords(t, out, "upgrade failed", "OLD version still runs")
+	})
+
 	t.Run("a misspelt key", func(t *testing.T) {
 		us.run("echo 'regoin: us' >>/etc/edgeproxy/edgeproxy.yaml && systemctl reload edgeproxy")
 		us.waitFor("edgeproxy status | grep regoin")
@@ -187,7 +194,9 @@ func TestPackages(t *testing.T) {
 	})
 
 	t.Run("remove and purge", func(t *testing.T) {
+		us.run("systemctl is-active edgeproxy-agent@model")
 		us.run("dpkg -r edgeproxy && test -s /etc/edgeproxy/cluster.key && test -s /var/lib/edgeproxy/routing.db")
+		us.run("! systemctl is-active edgeproxy-agent@model")
 		us.run("dpkg -i /mnt/edgeproxy_1.1.1_amd64.deb && systemctl enable --now edgeproxy && edgeproxy backend list | grep web-eu")
 		us.run("rm /etc/edgeproxy/*.yaml; systemctl stop edgeproxy; dpkg -i /mnt/edgeproxy_1.1.1_amd64.deb")
 		if out, err := us.try("edgeproxy init --region us 2>&1"); err == nil || strings.Contains(out, "serves") {
