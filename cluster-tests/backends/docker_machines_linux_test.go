@@ -20,8 +20,10 @@ func TestTwoDockerMachines(t *testing.T) {
 	harness.BuildStatic(t, image, "mock-backend")
 	harness.MustRunTool(t, "tar", "-C", image, "-cf", image+"/image.tar", "mock-backend")
 	m, _ := harness.NewNetMesh(t, 2)
+	engines := map[*harness.POP]string{}
 	for _, p := range m.POPs {
 		host, region := startEngine(t, p.Netns), p.Setting("EDGEPROXY_REGION")
+		engines[p] = host
 		startIn(t, p.Netns, "env", "DOCKER_HOST="+host, "EDGEPROXY_API_TOKEN="+p.Token, harness.Binary, "agent", "--docker", "--id", region, "--pop", p.API)
 		harness.MustRunTool(t, "docker", "-H", host, "import", image+"/image.tar", "app")
 		harness.MustRunTool(t, "docker", "-H", host, "run", "-d", "--expose", "3000", "--label", "edgeproxy.app=myapp", "app", "/mock-backend", "-tcp", "-port", "3000", "-id", "at-"+region)
@@ -46,6 +48,7 @@ func TestTwoDockerMachines(t *testing.T) {
 		waitForAll(t, m.POPs, func(p *harness.POP) error { return p.CheckBackend("", other) })
 		harness.MustRunTool(t, "env", "EDGEPROXY_API_TOKEN="+m.POPs[0].Token, harness.Binary, "backend", "enable", id, "--api", m.POPs[0].API)
 	}
+	t.Run("a container sleeps", func(t *testing.T) { runSleepGuide(t, m.POPs[0], m.POPs[1], engines[m.POPs[1]]) })
 }
 
 // startEngine starts a Docker engine in the network namespace of a POP, and returns its DOCKER_HOST. Its bridges stay
