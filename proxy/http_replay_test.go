@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -11,6 +12,8 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
+	"github.com/edgeproxy/edgeproxy/mesh/wake"
 	"github.com/edgeproxy/edgeproxy/proxy/outcome"
 )
 
@@ -201,5 +204,31 @@ func TestABufferedBodyIsReplayedAtAnySize(t *testing.T) {
 	})
 	for _, body := range []io.Reader{strings.NewReader(large), unsized(large)} {
 		b.do(t, http.MethodPost, "/", body, "Accept-Language", toAcme).expect(t, 200, fmt.Sprint("acme got ", len(large)))
+	}
+}
+
+func TestAReplayAsksForJustItsSleepingTenant(t *testing.T) {
+	r, b := startRouter(t, site("web"), replaying)
+	snap := *r.router.Snapshot()
+	meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) {
+		for i := range all {
+			if all[i].App == "tenants" {
+				all[i].Registration = &mesh.Registration{Failing: mesh.Asleep}
+			}
+		}
+	})
+	r.router.Update(&snap, time.Now())
+	go func() { // as the agents' POP and the agents do
+		<-r.router.Waiters().Arrivals()
+		demands := r.router.Waiters().Own()
+		if !slices.Equal(demands, []wake.Demand{{App: "tenants", Backend: "acme", Clients: 1}}) {
+			t.Errorf("the demands are %+v, want one for acme", demands)
+		}
+		awake, _ := snap.WithAwake([]string{"acme"})
+		r.router.Update(awake, time.Now())
+	}()
+	b.replayed(t, "/", toAcme).expect(t, 200, "acme")
+	if left := r.router.Waiters().Own(); left != nil {
+		t.Errorf("the demands %+v are left", left)
 	}
 }

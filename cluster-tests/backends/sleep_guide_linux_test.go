@@ -17,11 +17,9 @@ const lateApp = `-v /usr:/usr:ro -v /lib:/lib:ro -v /lib64:/lib64:ro app /usr/bi
 // runSleepGuide runs the section "With Docker" of guides/sleep.md beside the POP home. A client of the POP far must start
 // the container, and the agent must stop it again. engine is the DOCKER_HOST of home, and has the image app.
 func runSleepGuide(t *testing.T, far, home *harness.POP, engine string) {
-	farHost, _, _ := net.SplitHostPort(far.API) // the addresses are valid
-	homeHost, _, _ := net.SplitHostPort(home.API)
+	farHost, _, _ := net.SplitHostPort(far.API) // the address is valid
 	s := &composeStage{t: t, host: engine, dir: t.TempDir(), url: "http://" + farHost}
-	// An agent can register 127.0.0.1 only through an API at a loopback address, which these POPs lack.
-	forTest := strings.NewReplacer("my-model", lateApp, "127.0.0.1", homeHost, "--sleep-after 5m", "--sleep-after 1s --id model --pop "+home.API)
+	forTest := strings.NewReplacer("my-model", lateApp, "--sleep-after 5m", "--sleep-after 1s --id model --pop "+home.API)
 	create, agent, _ := strings.Cut(forTest.Replace(guideBlock(t, "sleep.md", "docker create")), "sudo edgeproxy")
 	service := strings.Fields(harness.ReadSteps(t, "guides/sleep.md", "With systemd")[0].Command)
 

@@ -2,6 +2,7 @@ package backends
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -188,4 +189,25 @@ func TestSleepingTCPServer(t *testing.T) {
 	fmt.Fprint(conn, request("GET /"))
 	s.expectServed(conn)
 	s.expectStarts(1)
+}
+
+// TestAgentFinishesItsStop: SIGHUP waits for a stop that is under way. Otherwise the next agent would send clients to a
+// backend that is about to end.
+func TestAgentFinishesItsStop(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	p, worker, dir := harness.StartPOP(t, nil), harness.NewSleeper(t, "model-1", "127.0.0.1"), t.TempDir()
+	stop := fmt.Sprintf("echo stopping; until [ -e %s/now ]; do sleep 0.05; done; %s", dir, worker.StopCommand())
+	agent := worker.RunAgent(t, p, "model", "--stop", stop)
+	p.WaitFor(t, func() error { return p.CheckState(worker.ID, "asleep") })
+	harness.MustRunTool(t, "sh", "-c", worker.StartCommand()) // by hand, and the agent stops it all the same
+	harness.Eventually(t, harness.WaitTimeout, func() error { return agent.Log.CheckLine("stopping") })
+	if err := agent.Process.Signal(syscall.SIGHUP); err != nil {
+		t.Fatal(err)
+	}
+	harness.Eventually(t, harness.WaitTimeout, func() error { return agent.Log.CheckLine("waiting for the stop command") })
+	harness.Overwrite(t, dir+"/now", nil)
+	agent.WaitForExit(t, 0)
+	if err := errors.Join(worker.CheckStopped(), p.CheckState(worker.ID, "asleep")); err != nil {
+		t.Error(err)
+	}
 }

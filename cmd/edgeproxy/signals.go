@@ -20,3 +20,17 @@ func untilSignal(ctx context.Context) context.Context {
 	context.AfterFunc(ctx, func() { time.AfterFunc(repeatWindow, stop) })
 	return ctx
 }
+
+// untilHangup returns a context that SIGHUP ends with a cause, unless that signal is ignored, as with nohup.
+func untilHangup(ctx context.Context, cause error) context.Context {
+	if signal.Ignored(syscall.SIGHUP) {
+		return ctx
+	}
+	hungUp, stop := signal.NotifyContext(context.Background(), syscall.SIGHUP)
+	ctx, cancel := context.WithCancelCause(ctx)
+	context.AfterFunc(hungUp, func() {
+		cancel(cause)
+		stop()
+	})
+	return ctx
+}

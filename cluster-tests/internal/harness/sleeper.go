@@ -55,11 +55,14 @@ func NewSleeper(t testing.TB, id, host string) *Sleeper {
 // StartCommand returns the shell command that starts the server.
 func (s *Sleeper) StartCommand() string { return "echo start >" + s.commands }
 
+// StopCommand returns the one that stops it.
+func (s *Sleeper) StopCommand() string { return "echo stop >" + s.commands }
+
 // RunAgent runs the server's agent on the machine of a POP. The server sleeps after a second.
 func (s *Sleeper) RunAgent(t testing.TB, p *POP, app string, more ...string) *Agent {
 	t.Helper()
 	args := []string{"agent", "--id", s.ID, "--app", app, "--addr", s.Addr, "--pop", p.APIAddr(), "--check", "tcp interval=200ms timeout=5s rise=1 fall=1",
-		"--start", s.StartCommand(), "--stop", "echo stop >" + s.commands, "--sleep-after", "1s"}
+		"--start", s.StartCommand(), "--stop", s.StopCommand(), "--sleep-after", "1s"}
 	cmd := p.commandOf(Binary, append(args, more...)...)
 	cmd.Env = append(agentEnv(), "EDGEPROXY_API_TOKEN="+p.RunToken())
 	return launchAgent(t, cmd, s.ID)

@@ -115,8 +115,8 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 func (r *Registry) checkAddress(set api.Registration, addr netip.AddrPort) (refusal string, isLocal bool) {
 	services := r.router.Snapshot().Services
 	refusal = r.cfg.LoopGuard.AgentRefusal(services, addr)
-	agent, _ := netip.ParseAddrPort(set.From) // the zero value is no loopback address
-	if refusal != "" && set.ByOperator && agent.Addr().Unmap().IsLoopback() && addr.Addr().IsLoopback() {
+	agent, _ := netip.ParseAddrPort(set.From) // the zero value is beside no POP
+	if refusal != "" && set.ByOperator && addr.Addr().IsLoopback() && isBeside(ownNetworks(), agent.Addr().Unmap(), addr.Addr()) {
 		return r.cfg.LoopGuard.OperatorRefusal(services, addr), true
 	}
 	return refusal, false

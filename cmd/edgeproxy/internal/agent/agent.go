@@ -102,7 +102,11 @@ func New(cfg Config, log zerolog.Logger) (*Agent, error) {
 		return nil, err
 	}
 	if cfg.Check.Kind != "" && cfg.Check.Kind != mesh.CheckOff {
-		a.checker = checker.New(checker.Config{}, log.With().Str("component", "agent").Logger())
+		checkLog := log.With().Str("component", "agent").Logger()
+		if cfg.Sleep != nil {
+			checkLog = zerolog.Nop() // a closed port is no warning, and recordReport logs each change
+		}
+		a.checker = checker.New(checker.Config{}, checkLog)
 	}
 	if cfg.Sleep != nil {
 		if a.sleeper, err = newSleeper(a); err != nil {
@@ -121,6 +125,9 @@ func (a *Agent) SetFailing(reason string) {
 
 // ReportNow makes Run send the next heartbeat or registration at once. It is safe for concurrent use.
 func (a *Agent) ReportNow() { loops.Wake(a.reportNow) }
+
+// ErrRestart is a cause for the end of Run's context with which the backend stays registered.
+var ErrRestart = errors.New("the agent restarts")
 
 // Run keeps the backend registered until ctx ends, then unregisters it and returns nil. It returns
 // an error if the first registration is rejected.
@@ -304,7 +311,7 @@ func (a *Agent) retryDelay(failures int) time.Duration {
 // unregister removes the backend from the mesh, if it was registered. It does not remove a backend
 // with the same ID that belongs to an operator or has another address.
 func (a *Agent) unregister(ctx context.Context) {
-	if !a.everRegistered || a.idTaken {
+	if !a.everRegistered || a.idTaken || context.Cause(ctx) == ErrRestart {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), unregisterTimeout)

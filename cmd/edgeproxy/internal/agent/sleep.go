@@ -3,14 +3,11 @@ package agent
 import (
 	"context"
 	"errors"
-	"net"
-	"os"
+	"strings"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/health/checker"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/wake"
 	"github.com/rs/zerolog"
@@ -19,9 +16,6 @@ import (
 const (
 	watchInterval  = 250 * time.Millisecond // between two looks at the result of the check
 	changeInterval = 20 * time.Millisecond  // the same during a start or a stop
-
-	// hollowTime is the time within which a published port without its app closes a connection.
-	hollowTime = 50 * time.Millisecond
 )
 
 // Sleep lets an agent stop its backend while no POP needs it. The commands are for /bin/sh. They are all that the agent
@@ -38,6 +32,7 @@ type sleeper struct {
 	log    zerolog.Logger
 	state  *wake.Sleeper
 	poller poller
+	probe  probe
 
 	start, stop *command // the latest of each kind, or nil
 	awaited     *command // the one whose end state has yet to learn, or nil
@@ -69,24 +64,35 @@ func (a *Agent) beginSleep(ctx context.Context) (stop func()) {
 // send clients to the backend just before it ends.
 func (s *sleeper) run(ctx context.Context) {
 	defer s.poller.close()
-	for ctx.Err() == nil || s.state.IsStopping() {
-		pause, done := watchInterval, ctx.Done()
-		if s.state.IsStarting() || s.state.IsStopping() {
-			pause, done = changeInterval, nil
-		}
-		select {
-		case <-done:
-			return
-		case step := <-s.poller.follow(ctx, s.state.Question()):
-			s.poller.stop()
-			s.state.Told(step.Do, time.Duration(step.Wait)*time.Millisecond)
-		case <-s.awaited.done():
-			s.state.Ended(s.awaited.err)
-			s.awaited = nil
-		case <-time.After(pause):
-		}
+	for s.awaitNews(ctx) {
 		s.advance()
 	}
+	if s.state.IsStopping() {
+		s.log.Info().Msg("waiting for the stop command before the agent ends")
+	}
+	for s.state.IsStopping() {
+		s.awaitNews(context.WithoutCancel(ctx))
+		s.advance()
+	}
+}
+
+// awaitNews waits for a step, the end of a command, or the next look at the check. It returns false if ctx ends.
+func (s *sleeper) awaitNews(ctx context.Context) bool {
+	pause := watchInterval
+	if s.state.IsStarting() || s.state.IsStopping() {
+		pause = changeInterval
+	}
+	select {
+	case <-ctx.Done():
+	case step := <-s.poller.follow(ctx, s.state.Question()):
+		s.poller.stop()
+		s.state.Told(step.Do, time.Duration(step.Wait)*time.Millisecond)
+	case <-s.awaited.done():
+		s.state.Ended(s.awaited.err)
+		s.awaited = nil
+	case <-time.After(pause):
+	}
+	return ctx.Err() == nil
 }
 
 // advance takes the next step, and reports a new state to the POP.
@@ -100,8 +106,12 @@ func (s *sleeper) advance() {
 		s.awaited = nil
 	}
 	s.agent.SetFailing(s.state.Failing())
-	if s.state.Failing() != before {
-		s.agent.ReportNow()
+	if s.state.Failing() == before {
+		return
+	}
+	s.agent.ReportNow()
+	if strings.HasPrefix(s.state.Failing(), mesh.StartFailed) {
+		s.log.Warn().Str("failing", s.state.Failing()).Msg("cannot start the backend")
 	}
 }
 
@@ -117,7 +127,7 @@ func (s *sleeper) act(action wake.Action) {
 		s.stop = runCommand(s.cfg.Stop)
 		s.awaited = s.stop
 	case wake.LeaveCommand:
-		s.log.Warn().Msg("the command goes on after its work, which delays clients: make it end, or add & to it")
+		s.log.Warn().Msg("the command goes on after its work, which delays clients: make it end when its work is done")
 	case wake.EndStop:
 		s.log.Warn().Str("output", api.PlainReason(s.stop.lastOutput())).Msg("the stop command has failed or takes too long, so the backend stays awake")
 		s.stop.kill()
@@ -125,56 +135,4 @@ func (s *sleeper) act(action wake.Action) {
 		s.start.kill()
 		s.stop.kill()
 	}
-}
-
-// check returns the result of the agent's health check. During a change it asks for the next one.
-func (s *sleeper) check() wake.Check {
-	a := s.agent
-	if s.state.IsStopping() || s.state.IsStarting() && !s.isRefused() {
-		a.checker.Hurry([]string{a.id})
-	}
-	state, err := a.healthState(), a.checker.LastFailure(a.id)
-	switch {
-	case state.Up && !s.state.IsAwake() && !s.state.IsStopping() && s.isHollow():
-		return wake.Closed
-	case state.Up:
-		return wake.Passes
-	case errors.Is(err, syscall.ECONNREFUSED):
-		return wake.Closed
-	case !state.Known, errors.Is(err, checker.ErrTimeout), errors.Is(err, syscall.EHOSTUNREACH):
-		return wake.Silent
-	}
-	return wake.Fails
-}
-
-// isRefused reports whether the port is still closed. Checks keep a distance, so one that comes too early delays the next.
-func (s *sleeper) isRefused() bool {
-	if !errors.Is(s.agent.checker.LastFailure(s.agent.id), syscall.ECONNREFUSED) {
-		return false
-	}
-	conn, err := s.dial()
-	if err == nil {
-		conn.Close()
-	}
-	return err != nil
-}
-
-// isHollow reports whether the port closes a new connection at once, as Docker's does before the app listens. Only a plain
-// TCP check passes then.
-func (s *sleeper) isHollow() bool {
-	if s.agent.sendsRequests() || s.agent.cfg.Check.Kind != mesh.CheckTCP {
-		return false
-	}
-	conn, err := s.dial()
-	if err != nil {
-		return true
-	}
-	defer conn.Close()
-	_ = conn.SetReadDeadline(time.Now().Add(hollowTime)) // fails only if conn is closed
-	_, err = conn.Read(make([]byte, 1))
-	return err != nil && !errors.Is(err, os.ErrDeadlineExceeded)
-}
-
-func (s *sleeper) dial() (net.Conn, error) {
-	return net.DialTimeout("tcp", s.agent.checkedAddr().String(), time.Second)
 }
