@@ -90,14 +90,14 @@ func (s *sleepStage) expectStarts(want int) {
 // fallback nor the app of if_missing takes the request, and an upgrade loses none.
 func TestSleepingWebApp(t *testing.T) {
 	needs.Declare(t, needs.Root, needs.Debian("iproute2"))
-	s := newSleepStage(t, "--http --cache --fallback sorry")
+	s := newSleepStage(t, "--http --buffer --cache --fallback sorry")
 	for _, app := range []string{"sorry", "other"} {
 		harness.MustRunAt(t, s.home, "backend add %s --app %s --addr 127.0.0.1:9 --health-check off", app, app)
 	}
 	harness.MustRunAt(t, s.home, "route set model /files --if-missing other --wait 60s")
-	harness.MustRunAt(t, s.home, "route set model /closed --status 404 --wait 60s")
-	if res, err := http.Get("http://" + s.listen + "/closed"); err != nil || res.Body.Close() != nil || res.StatusCode != http.StatusNotFound {
-		t.Fatalf("a closed path: %v, %v", res, err)
+	harness.MustRunAt(t, s.home, "route set model /closed --allow 192.0.2.0/24 --wait 60s")
+	if res, err := http.Get("http://" + s.listen + "/closed"); err != nil || res.Body.Close() != nil || res.StatusCode != http.StatusForbidden {
+		t.Fatalf("a refused client: %v, %v", res, err)
 	}
 	harness.ExpectOutput(t, s.far, "explain 192.0.2.7 --app model", "has to wait", "model-1 is asleep")
 	harness.ExpectOutput(t, s.far, "status --fail-on risk", "1 asleep")
@@ -134,10 +134,10 @@ func TestSleepingWebApp(t *testing.T) {
 	s.expectServed(waiting)
 	s.awaitSleep()
 
-	late := s.send("POST /job HTTP/1.1\r\n") // only the old process has it, which gets no rows
+	late := s.send("POST /job HTTP/1.1\r\nHost: example.com\r\nContent-Length: 1\r\n\r\n") // of the old process, which gets no rows
 	s.far.WaitForConnections(t, 1)
 	s.far.Upgrade(t)
-	fmt.Fprint(late, "Host: example.com\r\n\r\n")
+	fmt.Fprint(late, ".")
 	s.expectServed(late)
 	s.awaitSleep()
 	s.expectStarts(4)

@@ -141,7 +141,7 @@ type HomeResult struct {
 
 // CheckHome asks the backends that visitors of a page would get, until one passes.
 func (p *Prober) CheckHome(ctx context.Context, page Page) HomeResult {
-	if p.router.Sleeps(page.App) {
+	if p.router.IsAllAsleep(page.App) {
 		return HomeResult{IsOff: true}
 	}
 	result := HomeResult{Outcome: outcome.ConnectFailed}

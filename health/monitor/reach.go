@@ -208,7 +208,7 @@ func (m *Monitor) suspectedApps(all probes, snap *mesh.Snapshot) (apps []string)
 // is suspected, it connects to the first backend only, and to none if a client has just done so.
 func (m *Monitor) probeApp(ctx context.Context, app string, always, suspected bool) error {
 	now := time.Now()
-	if m.router.Sleeps(app) {
+	if m.router.IsAllAsleep(app) {
 		return nil
 	}
 	backends := m.router.Usable(app, maxProbed, now)

@@ -1,6 +1,7 @@
 package wake
 
 import (
+	"slices"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -79,20 +80,29 @@ func (p *Planner) Surveyed(id string, sum Usage, began time.Time) {
 	u.surveyedAt, u.last = began, sum
 }
 
-// planSleep lets the backend at index sleep once it has been spare or unused for idleTime.
+// planSleep lets the backend at index sleep once it has been unused or spare for idleTime. The first one of a pool stays
+// while any is used. A complete survey must confirm each sleep, so none begins while a POP cannot take part.
 func (p *Planner) planSleep(app App, index int, w *watch, idleTime time.Duration, now time.Time) (step Step, survey []string) {
 	b := app.Backends[index]
-	watched := []Backend{b} // whose use keeps b awake
-	if app.IsPooled && b.HardLimit > 0 {
-		if load, slots := app.load(), app.slotsBefore(index); load > slots {
+	watched, maySpare := app.Backends[index:index+1], false
+	if app.IsPooled && b.Works && b.HardLimit > 0 {
+		slots := app.slotsBefore(index)
+		maySpare = slots > 0
+		if !maySpare {
+			watched = slices.DeleteFunc(slices.Clone(app.Backends), func(other Backend) bool { return !other.Works })
+		}
+		if app.load() > slots {
 			w.neededAt = now
 		}
-		watched = app.keepingAwake(index)
 	}
-	isIdle := now.Sub(w.neededAt) >= idleTime
+	isIdle := true
 	for _, other := range watched {
 		u := p.useOf(other.ID, now)
-		due := later(u.usedAt, w.since).Add(idleTime)
+		idleSince := later(u.usedAt, w.since)
+		if maySpare && w.neededAt.Before(idleSince) {
+			idleSince = w.neededAt
+		}
+		due := idleSince.Add(idleTime)
 		isIdle = isIdle && !u.surveyedAt.Before(due)
 		gap := max(idleTime/surveysPerIdleTime, minSurveyGap)
 		if mayBeLast := !now.Before(due) && u.askedAt.Before(due); mayBeLast {
@@ -124,20 +134,6 @@ func (app App) slotsBefore(index int) (slots int64) {
 		}
 	}
 	return slots
-}
-
-// keepingAwake returns the backends of a pooled app whose use keeps the one at index awake. The first one stays while
-// any is used. For the others, only the load counts.
-func (app App) keepingAwake(index int) (all []Backend) {
-	if app.slotsBefore(index) > 0 {
-		return nil
-	}
-	for i, b := range app.Backends {
-		if b.Works || i == index {
-			all = append(all, b)
-		}
-	}
-	return all
 }
 
 func later(a, b time.Time) time.Time {

@@ -25,7 +25,8 @@ const (
 // TestModel puts three POPs with a worker each through random jobs and faults, in virtual time. No job may wait in vain, no
 // running job may be stopped, and in the end all workers must be stopped.
 //
-// A partition cuts a POP off together with its worker. A POP that returns gets the rows before it serves.
+// A partition cuts a POP off together with its worker. A POP that returns gets the rows before it serves. Commands neither
+// fail nor hang: TestSleeper has those.
 func TestModel(t *testing.T) {
 	needs.Slow(t)
 	var starts, served int

@@ -14,7 +14,7 @@ const (
 	// resetPatience is the time after which waiting clients start a broken backend that could not be stopped first.
 	resetPatience = 2 * time.Second
 	// forgetAfter is the time without a question after which an agent counts as gone, or as using another POP.
-	forgetAfter = 3 * time.Second
+	forgetAfter = 15 * time.Second
 )
 
 // App is what a POP knows about one app at one moment.
@@ -34,6 +34,17 @@ type Backend struct {
 	Works       bool  // it gets clients unless it is full
 	Connections int64 // of all POPs, as reported
 	FarClients  int64 // new clients that this POP has ever sent to it from outside its region; see misses
+}
+
+// Rank is the place of a backend in the order in which sleepers start.
+type Rank struct {
+	Weight int64
+	ID     string
+}
+
+// Compare returns a negative number if r starts before other: the highest weight first, and then the lowest ID.
+func (r Rank) Compare(other Rank) int {
+	return cmp.Or(cmp.Compare(other.Weight, r.Weight), cmp.Compare(r.ID, other.ID))
 }
 
 // Request is the open question of an agent.
@@ -62,7 +73,7 @@ type watch struct {
 // usage it needs from all POPs, for Surveyed. Call it at least once a second, and far more often while IsUrgent is true.
 // It sorts app.Backends.
 func (p *Planner) Plan(app App, requests map[string]Request, now time.Time) (steps map[string]Step, survey []string) {
-	slices.SortFunc(app.Backends, func(a, b Backend) int { return cmp.Or(cmp.Compare(b.Weight, a.Weight), cmp.Compare(a.ID, b.ID)) })
+	slices.SortFunc(app.Backends, func(a, b Backend) int { return Rank{a.Weight, a.ID}.Compare(Rank{b.Weight, b.ID}) })
 	p.forgetOld(now)
 	wanted := p.covers.toStart(app, now)
 	steps = map[string]Step{}
@@ -84,7 +95,8 @@ func (p *Planner) Plan(app App, requests map[string]Request, now time.Time) (ste
 		default:
 			step, needs = p.planStop(app, b, w, now)
 		}
-		if survey = append(survey, needs...); step != "" {
+		survey = append(survey, needs...)
+		if step != "" {
 			steps[b.ID] = step
 			delete(p.watches, b.ID)
 		}

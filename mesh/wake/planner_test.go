@@ -39,7 +39,7 @@ func run(app wake.App, lasts time.Duration, each func(passed time.Duration) wake
 	requests, stepped := map[string]wake.Request{}, map[string]wake.Step{}
 	for _, b := range app.Backends {
 		requests[b.ID] = wake.Request{Question: wake.MustStart, IdleTime: 8 * second}
-		if b.Works {
+		if !b.Sleeps() {
 			requests[b.ID] = wake.Request{Question: wake.MaySleep, IdleTime: 8 * second}
 		} else if b.SleepState() == mesh.Starting {
 			delete(requests, b.ID)
@@ -51,14 +51,17 @@ func run(app wake.App, lasts time.Duration, each func(passed time.Duration) wake
 		steps, survey := p.Plan(app, requests, now)
 		maps.Copy(stepped, steps)
 		for _, id := range survey {
-			p.Surveyed(id, usage, now)
+			if usage != unanswered(0) {
+				p.Surveyed(id, usage, now)
+			}
 		}
 	}
 	return strings.Join(slices.Sorted(maps.Keys(stepped)), " ")
 }
 
-func busy(time.Duration) wake.Usage   { return wake.Usage{Connections: 1} }
-func unused(time.Duration) wake.Usage { return wake.Usage{} }
+func busy(time.Duration) wake.Usage       { return wake.Usage{Connections: 1} }
+func unanswered(time.Duration) wake.Usage { return wake.Usage{Opened: -1} }
+func unused(time.Duration) wake.Usage     { return wake.Usage{} }
 
 func TestWhichBackendsStart(t *testing.T) {
 	clients := func(n int64) []wake.Demand { return []wake.Demand{{App: "app", Clients: n}} }
@@ -109,6 +112,8 @@ func TestWhichBackendsSleep(t *testing.T) {
 		"none in use with affinity":      {wake.App{Backends: loaded(1)}, time.Minute, busy, ""},
 		"the spare ones of a pool":       {wake.App{Backends: loaded(2), IsPooled: true}, time.Minute, busy, "us1"},
 		"all but the first while in use": {wake.App{Backends: loaded(0), IsPooled: true}, time.Minute, shortRequests, "eu1 us1"},
+		"unused ones beside a high load": {wake.App{Backends: loaded(9), IsPooled: true}, time.Minute, unused, "ap1 eu1 us1"},
+		"no spare one without a survey":  {wake.App{Backends: loaded(0), IsPooled: true}, time.Minute, unanswered, ""},
 	} {
 		if got := run(c.app, c.lasts, c.usage); got != c.want {
 			t.Errorf("%s: %q sleep, want %q", name, got, c.want)
@@ -173,4 +178,20 @@ func TestDemandSurvivesAReport(t *testing.T) {
 			t.Errorf("%q is read as %+v", text, d)
 		}
 	}
+}
+
+func TestDrainedBackendOfABusyPoolSleeps(t *testing.T) {
+	app := wake.App{Backends: backends(1, "ap1 awake", "eu1 awake"), IsPooled: true}
+	app.Backends[0].Draining, app.Backends[0].Works, app.Backends[1].Connections = true, false, 1
+	var p wake.Planner
+	for now := start; now.Before(start.Add(time.Minute)); now = now.Add(second) {
+		steps, survey := p.Plan(app, map[string]wake.Request{"ap1": {Question: wake.MaySleep, IdleTime: 8 * second}}, now)
+		if steps["ap1"] == wake.Sleep {
+			return
+		}
+		for _, id := range survey {
+			p.Surveyed(id, map[string]wake.Usage{"eu1": {Connections: 1}}[id], now)
+		}
+	}
+	t.Error("it is still awake after a minute")
 }

@@ -57,7 +57,7 @@ const (
 // start and stop backends too. It is not safe for concurrent use.
 //
 // A new Sleeper knows of no command that an earlier agent has left running. Agents wait for their stop command before they
-// end, so only a kill leaves one.
+// end, so only a kill leaves one. It also does not stop what an earlier start has left running without an open port.
 type Sleeper struct {
 	idleTime time.Duration
 	wait     time.Duration // the queue timeout of the app, from the last step
@@ -201,28 +201,36 @@ func (s *Sleeper) whileStarting(check Check, now time.Time) Action {
 // whileStopping gives up early enough for a client that came just after the stop began.
 func (s *Sleeper) whileStopping(check Check, now time.Time) Action {
 	c := &s.command
-	isDown := check == Closed || check == Silent
-	agreesFor := c.agreesFor(isDown, now)
-	isOver := c.err != nil || now.Sub(c.began) > max(s.wait*2/3, minStopTime)
-	hasFailed := isOver && check != Closed
-	isDone := isDown && c.hasEnded || check == Closed && agreesFor > s.wait/3
-	if !isOver && !isDone {
-		return Nothing
+	isClosedForLong := c.agreesFor(check == Closed, now) > s.wait/3
+	givesUp := c.err != nil || now.Sub(c.began) > max(s.wait*2/3, minStopTime)
+	switch {
+	case givesUp && check != Closed:
+		return s.failStop(now)
+	case givesUp, isClosedForLong, c.hasEnded && (check == Closed || check == Silent):
+		return s.finishStop()
 	}
+	return Nothing
+}
+
+func (s *Sleeper) finishStop() Action {
 	s.phase = asleep
 	switch {
-	case hasFailed && s.failure == "":
-		s.setAwake()
-		return EndStop
-	case hasFailed:
-		s.resetAt = now.Add(s.idleTime)
-		return EndBoth
 	case s.failure != "":
 		return EndBoth
-	case !c.hasEnded:
+	case !s.command.hasEnded:
 		return LeaveCommand
 	}
 	return Nothing
+}
+
+// failStop keeps the backend awake. One that has never come up cannot serve, so it sleeps, and is stopped again later.
+func (s *Sleeper) failStop(now time.Time) Action {
+	if s.failure != "" {
+		s.phase, s.resetAt = asleep, now.Add(s.idleTime)
+		return EndBoth
+	}
+	s.setAwake()
+	return EndStop
 }
 
 // agreesFor records whether the check shows the effect of the command, and returns for how long it has.

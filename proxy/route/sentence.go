@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"github.com/edgeproxy/edgeproxy/mesh/wake"
 )
 
 // Sentence returns the decision in words.
@@ -113,18 +115,17 @@ func (e *Explanation) decision() string {
 
 // describeSleeper names the backend that starts, or else the one that a waiting client would start. It returns "" if none sleeps.
 func (e *Explanation) describeSleeper() string {
-	var asleep []Candidate
+	var asleep []wake.Rank
 	for _, c := range e.Candidates {
 		if c.Excluded == Starting {
 			return c.ID + " is starting"
 		}
 		if c.Excluded == Asleep {
-			asleep = append(asleep, c)
+			asleep = append(asleep, wake.Rank{Weight: c.Weight, ID: c.ID})
 		}
 	}
 	if len(asleep) == 0 {
 		return ""
 	}
-	first := slices.MinFunc(asleep, func(a, b Candidate) int { return cmp.Or(cmp.Compare(b.Weight, a.Weight), cmp.Compare(a.ID, b.ID)) })
-	return first.ID + " is asleep, and would start"
+	return slices.MinFunc(asleep, wake.Rank.Compare).ID + " is asleep, and would start"
 }

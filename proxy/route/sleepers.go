@@ -25,8 +25,9 @@ func (t *Table) hasSleeper(app string, only Only) bool {
 
 // Sleepers describes the sleeping backends that may serve a client.
 type Sleepers struct {
-	App      *string // theirs; nil if there are none
-	IsNeeded bool    // one of them starts, or no backend is awake
+	Exist    bool
+	App      string
+	IsNeeded bool // one of them starts, or no backend is awake
 }
 
 func (t *Table) sleepersFor(q Query, only Only) (found Sleepers) {
@@ -41,8 +42,8 @@ func (t *Table) sleepersFor(q Query, only Only) (found Sleepers) {
 		if !t.serves(b, q) || !only.allows(b) {
 			continue
 		}
-		if found.App == nil {
-			found.App = &b.App
+		if !found.Exist {
+			found.Exist, found.App = true, b.App
 		}
 		if !isAwake || b.SleepState() == mesh.Starting {
 			found.IsNeeded = true
@@ -68,14 +69,15 @@ func (r *Router) HasSleepers(service string) bool {
 	return slices.ContainsFunc(t.servingApps(Query{App: service}), t.sleepers.HasApp)
 }
 
-// Sleeps reports whether an app that gets a share of a service's clients has a sleeping backend, and none that is awake.
-func (r *Router) Sleeps(service string) bool {
+// IsAllAsleep reports whether the apps that share a service's clients have sleeping backends, and none that is awake.
+func (r *Router) IsAllAsleep(service string) bool {
 	t := r.table.Load()
 	apps := []string{service}
 	if sp := t.splits[service]; sp != nil {
 		apps = slices.DeleteFunc(slices.Clone(sp.apps), func(app string) bool { return !sp.hasShare(app) })
 	}
-	return slices.ContainsFunc(apps, func(app string) bool { return t.sleepers.HasApp(app) && t.app(app) == nil })
+	isAwake := func(app string) bool { return t.app(app) != nil }
+	return slices.ContainsFunc(apps, t.sleepers.HasApp) && !slices.ContainsFunc(apps, isAwake)
 }
 
 // countFarClient counts a client without affinity for Slot.FarClients, while some backend sleeps.

@@ -11,10 +11,10 @@ import (
 
 // sleeperWait is the state of a search that has met a sleeping backend.
 type sleeperWait struct {
-	demand        wake.Demand
-	isCounted     bool // the router has demand
-	awaitsStart   bool // only a start can end the wait, or could at some time
-	hasEndedStart bool // that wait is in the router's sums
+	demand       wake.Demand
+	isCounted    bool // the router has demand
+	awaitsStart  bool // only a start can end the wait, or could at some time
+	isWaitSummed bool // that wait is in the router's sums
 }
 
 // AwaitedStart reports whether the client has waited for a backend to start.
@@ -28,13 +28,13 @@ func (s *Search) findSleeper(f *Finder, g *Goal, takesAny bool, now time.Time) b
 		only.Region = ""
 	}
 	found := f.router.SleepersFor(g.Query, only, now)
-	if found.App == nil {
+	if !found.Exist {
 		s.withdrawDemand(f)
 		return false
 	}
 	s.sleeper = cmp.Or(s.sleeper, &sleeperWait{})
 	s.extendDeadline(g)
-	demand := wake.Demand{App: *found.App, Region: only.Region, Backend: only.Backend, Clients: 1}
+	demand := wake.Demand{App: found.App, Region: only.Region, Backend: only.Backend, Clients: 1}
 	if !takesAny || demand != s.sleeper.demand {
 		s.withdrawDemand(f)
 	}
@@ -66,8 +66,8 @@ func (s *Search) withdrawDemand(f *Finder) {
 // endSleeperWait is called when the client has got a backend or has given up.
 func (s *Search) endSleeperWait(f *Finder, g *Goal, now time.Time) {
 	s.withdrawDemand(f)
-	if w := s.sleeper; w.awaitsStart && !w.hasEndedStart {
-		w.hasEndedStart = true
+	if w := s.sleeper; w.awaitsStart && !w.isWaitSummed {
+		w.isWaitSummed = true
 		f.router.Waiters().Waits.Add(w.demand.App, now.Sub(g.Since), f.router.Snapshot())
 	}
 }

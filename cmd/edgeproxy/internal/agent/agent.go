@@ -78,6 +78,7 @@ type Agent struct {
 	failing    atomic.Value  // string from SetFailing
 	failingSet chan struct{} // size 1
 	reportNow  chan struct{} // size 1
+	popInUse   atomic.Int32  // the index of the POP that has accepted the last report
 
 	ttl            time.Duration // from the latest response of a POP
 	everRegistered bool          // at least one registration succeeded
@@ -281,6 +282,7 @@ func (a *Agent) recordReport(err error, failing string) {
 		a.log.Info().Str("failing", failing).Msg("backend health changed, reported to the POP")
 	}
 	a.lastReported = failing
+	a.popInUse.Store(int32(a.pops.current))
 	if a.cfg.Interval > a.ttl/2 && !a.intervalWarned {
 		a.intervalWarned = true
 		a.log.Warn().Dur("interval_ms", a.cfg.Interval).Dur("ttl_ms", a.ttl).Msg("heartbeat interval is too long for the POP's heartbeat TTL, so the agent sends heartbeats more often")

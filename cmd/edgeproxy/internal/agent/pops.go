@@ -37,16 +37,20 @@ func (p *pops) close() {
 	}
 }
 
-// tryInTurn calls request with one POP after the other until one responds, and returns the error of the
-// last call. It starts with the POP that responded last, or with an earlier one in the list if that
-// failed more than retryPreferredAfter ago. Each POP has the given timeout.
-func (p *pops) tryInTurn(ctx context.Context, timeout time.Duration, request func(context.Context, *api.Client) error) (err error) {
+// tryInTurn is tryFromCurrent, but starts with an earlier POP in the list if that failed more than retryPreferredAfter ago.
+func (p *pops) tryInTurn(ctx context.Context, timeout time.Duration, request func(context.Context, *api.Client) error) error {
 	for i := range p.current {
 		if time.Since(p.failedAt[i]) > retryPreferredAfter {
 			p.current = i
 			break
 		}
 	}
+	return p.tryFromCurrent(ctx, timeout, request)
+}
+
+// tryFromCurrent calls request with one POP after the other until one responds, and returns the error of the
+// last call. It starts with the POP that responded last. Each POP has the given timeout.
+func (p *pops) tryFromCurrent(ctx context.Context, timeout time.Duration, request func(context.Context, *api.Client) error) (err error) {
 	for range p.clients {
 		i := p.current
 		requestCtx, cancel := context.WithTimeout(ctx, timeout)

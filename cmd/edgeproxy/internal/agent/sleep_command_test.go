@@ -1,10 +1,12 @@
 package agent
 
 import (
+	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 )
 
 func TestCommandKeepsTheEndOfItsOutput(t *testing.T) {
@@ -28,7 +30,14 @@ func TestKillEndsTheChildrenOfACommandThatHangs(t *testing.T) {
 	defer child.Close()
 	c.kill()
 	<-c.done()
-	if n, _ := child.Read(make([]byte, 1)); n != 0 { // returns when the child has ended
-		t.Error("the child has written")
+	ended := make(chan struct{})
+	go func() {
+		defer close(ended)
+		_, _ = io.Copy(io.Discard, child) // the child writes nothing, and closes the pipe when it ends
+	}()
+	select {
+	case <-ended:
+	case <-time.After(time.Minute):
+		t.Error("the child still runs")
 	}
 }

@@ -19,8 +19,9 @@ const (
 
 // poller keeps one question open at a POP.
 type poller struct {
-	agent *Agent
-	pops  pops
+	agent    *Agent
+	pops     pops
+	followed int // Agent.popInUse at the last poll
 
 	question wake.Question      // "" if none is open
 	steps    chan api.SleepStep // gets the step, and is closed when the polling has ended
@@ -65,7 +66,8 @@ func (p *poller) poll(ctx context.Context, q wake.Question, steps chan<- api.Sle
 	for failures := 0; ctx.Err() == nil; {
 		var step api.SleepStep
 		began := time.Now()
-		err := p.pops.tryInTurn(ctx, api.SleepPollTime+pollGrace, func(ctx context.Context, pop *api.Client) (err error) {
+		p.followHeartbeats()
+		err := p.pops.tryFromCurrent(ctx, api.SleepPollTime+pollGrace, func(ctx context.Context, pop *api.Client) (err error) {
 			step, err = pop.AskSleep(ctx, a.id, question)
 			if errors.Is(err, api.ErrNotFound) { // another POP may have the row, or be new enough
 				return errors.New(err.Error())
@@ -85,5 +87,13 @@ func (p *poller) poll(ctx context.Context, q wake.Question, steps chan<- api.Sle
 			}
 		}
 		loops.Sleep(ctx, loops.BackoffAfter(failures, minPollGap, maxPollGap)-time.Since(began))
+	}
+}
+
+// followHeartbeats moves to the POP to which the heartbeats have moved. The poller tries no preferred POP by itself, because
+// a silent one would keep the backend from waking for a whole poll.
+func (p *poller) followHeartbeats() {
+	if inUse := int(p.agent.popInUse.Load()); inUse != p.followed {
+		p.followed, p.pops.current = inUse, inUse
 	}
 }

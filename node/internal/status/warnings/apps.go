@@ -90,8 +90,11 @@ var withFailedStart = mesh.NewCondition(func(b *mesh.Backend) bool { return b.St
 // failedStarts names the backends whose last start has failed, until one succeeds.
 func failedStarts(v *view) (all []api.Warning) {
 	for b := range v.snap.Where(withFailedStart) {
-		all = append(all, api.Warning{App: b.App, Subject: b.ID, Text: fmt.Sprintf("%s: backend %s: %s", b.App, b.ID, b.StartFailure()),
-			Command: "edgeproxy backend enable " + shellescape.Quote(b.ID) + " --wait 2m"})
+		w := api.Warning{App: b.App, Subject: b.ID, Text: fmt.Sprintf("%s: backend %s: %s", b.App, b.ID, b.StartFailure())}
+		if b.Sleeps() { // before that, its agent pauses
+			w.Command = "edgeproxy backend enable " + shellescape.Quote(b.ID) + " --wait 2m"
+		}
+		all = append(all, w)
 	}
 	return all
 }

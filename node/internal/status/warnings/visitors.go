@@ -107,7 +107,8 @@ func pagesNotServed(v *view) (all []api.Warning) {
 			w.Text, w.PathlessText = fmt.Sprintf(gone, app, Names(site.Gone)), fmt.Sprintf(gone, app, "some paths")
 		}
 		isOfApp := func(f failures.Failure) bool { return f.App == app }
-		if site.Gone != nil || site.Unserved && !slices.ContainsFunc(v.Outcomes.Failing(v.now), isOfApp) {
+		isExplained := slices.ContainsFunc(v.Outcomes.Failing(v.now), isOfApp) || v.Router.IsAllAsleep(app)
+		if site.Gone != nil || site.Unserved && !isExplained {
 			w.Command = withRequests(v, app, "--status 4xx", acceptCommand(app))
 			if site.Gone == nil { // all its requests have failed, with any status
 				w.Command = "edgeproxy requests --app " + shellescape.Quote(app) + "\n" + acceptCommand(app)
