@@ -9,7 +9,7 @@ import (
 )
 
 // SleepPollTime is the time after which a POP responds to a SleepQuestion without a step.
-const SleepPollTime = 10 * time.Second
+const SleepPollTime = 25 * time.Second
 
 // SleepQuestion is the body of POST /api/v1/sleep/{id}, by which an agent asks what to do with a backend that may sleep.
 type SleepQuestion struct {

@@ -43,6 +43,16 @@ func (b *Backend) StartFailure() string {
 	return ""
 }
 
+// SleeperAt returns another backend of the same app that sleeps at the endpoint of b, or nil.
+func (s *Snapshot) SleeperAt(b *Backend) *Backend {
+	for other := range s.Backends.Where(Wakeable).OfApp(b.App) {
+		if other.ID != b.ID && other.Endpoint() == b.Endpoint() {
+			return other
+		}
+	}
+	return nil
+}
+
 // WithAwake returns a snapshot in which those of these backends that sleep are awake, and reports whether there are any.
 func (s *Snapshot) WithAwake(ids []string) (next *Snapshot, differs bool) {
 	awake := map[string]*Backend{}

@@ -211,3 +211,12 @@ func TestAgentFinishesItsStop(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+// TestStaticTwinOfASleeper: status says what to do about the backend that "expose" has added at a sleeper's address.
+func TestStaticTwinOfASleeper(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	p, worker := harness.StartPOP(t, nil), harness.NewSleeper(t, "model-1", "127.0.0.1")
+	p.MustRun(t, "backend", "add", "exposed", "--app", "model", "--addr", worker.Addr, "--health-check", "tcp")
+	worker.RunAgent(t, p, "model")
+	harness.WaitForWarning(t, p, true, "exposed (the sleeping backend model-1 has the same address, so remove this one)")
+}

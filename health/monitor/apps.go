@@ -63,6 +63,9 @@ func (m *Monitor) App(name string, now time.Time) (a App) {
 					a.Since = v.Since
 				}
 			}
+			if twin := snap.SleeperAt(b); twin != nil {
+				cause = "the sleeping backend " + twin.ID + " has the same address, so remove this one"
+			}
 			a.Down = append(a.Down, fmt.Sprintf("%s (%s)", b.ID, cause))
 		}
 	}

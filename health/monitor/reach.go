@@ -211,7 +211,8 @@ func (m *Monitor) probeApp(ctx context.Context, app string, always, suspected bo
 	if m.router.IsAllAsleep(app) {
 		return nil
 	}
-	backends := m.router.Usable(app, maxProbed, now)
+	isOfSleeper := func(b *mesh.Backend) bool { return m.router.Snapshot().SleeperAt(b) != nil }
+	backends := slices.DeleteFunc(m.router.Usable(app, maxProbed, now), isOfSleeper)
 	for _, b := range backends {
 		at, failures := m.router.LastConnect(b.ID)
 		if failures == 0 && now.Sub(at) < time.Second {

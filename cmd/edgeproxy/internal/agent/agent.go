@@ -19,6 +19,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -278,7 +279,11 @@ func (a *Agent) recordReport(err error, failing string) {
 	if err != nil {
 		return
 	}
-	if failing != a.lastReported {
+	switch {
+	case failing == a.lastReported:
+	case a.sleeper != nil:
+		a.log.Info().Str("state", cmp.Or(failing, mesh.BackendUp)).Msg("backend state changed, reported to the POP")
+	default:
 		a.log.Info().Str("failing", failing).Msg("backend health changed, reported to the POP")
 	}
 	a.lastReported = failing

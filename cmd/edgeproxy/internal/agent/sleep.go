@@ -1,13 +1,13 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/wake"
 	"github.com/rs/zerolog"
@@ -43,6 +43,9 @@ func newSleeper(a *Agent) (*sleeper, error) {
 		return nil, errors.New("a backend that sleeps needs a health check, which shows when it has started: leave out --check off")
 	}
 	pops, err := dialPOPs(a.cfg) // those of the agent are not safe for concurrent use
+	for _, pop := range pops.clients {
+		pop.SetDialer(pollDialer)
+	}
 	cfg := *a.cfg.Sleep
 	return &sleeper{agent: a, cfg: cfg, log: a.log, state: wake.NewSleeper(cfg.After), poller: poller{agent: a, pops: pops}}, err
 }
@@ -99,7 +102,7 @@ func (s *sleeper) awaitNews(ctx context.Context) bool {
 func (s *sleeper) advance() {
 	before := s.state.Failing()
 	if s.state.IsStarting() {
-		s.state.SetOutput(s.start.lastOutput())
+		s.state.SetOutput(cmp.Or(s.start.lastOutput(), s.describeCheck()))
 	}
 	s.act(s.state.Advance(s.check(), time.Now()))
 	if !s.state.IsStarting() && !s.state.IsStopping() {
@@ -127,9 +130,9 @@ func (s *sleeper) act(action wake.Action) {
 		s.stop = runCommand(s.cfg.Stop)
 		s.awaited = s.stop
 	case wake.LeaveCommand:
-		s.log.Warn().Msg("the command goes on after its work, which delays clients: make it end when its work is done")
+		s.log.Warn().Msg("the start or stop command goes on after its work, which delays clients: make it end, for example with & after a server")
 	case wake.EndStop:
-		s.log.Warn().Str("output", api.PlainReason(s.stop.lastOutput())).Msg("the stop command has failed or takes too long, so the backend stays awake")
+		s.log.Warn().Str("result", s.stop.result()).Msg("the stop command has not stopped the backend, so it stays awake")
 		s.stop.kill()
 	case wake.EndBoth:
 		s.start.kill()

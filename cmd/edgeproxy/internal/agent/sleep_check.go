@@ -103,3 +103,11 @@ func (s *sleeper) staysOpen(wait time.Duration) bool {
 func (s *sleeper) dial() (net.Conn, error) {
 	return net.DialTimeout("tcp", s.agent.checkedAddr().String(), time.Second)
 }
+
+// describeCheck returns why the check still fails after the start command, or "".
+func (s *sleeper) describeCheck() string {
+	if state := s.agent.healthState(); !state.Up && s.hasStartEnded() && s.start.err == nil {
+		return "the check of " + s.agent.checkedAddr().String() + " fails: " + state.Why
+	}
+	return ""
+}

@@ -114,6 +114,19 @@ func (c *command) done() <-chan struct{} {
 	return c.ended
 }
 
+// result describes how the command has ended.
+func (c *command) result() string {
+	select {
+	case <-c.ended:
+	default:
+		return "it still runs"
+	}
+	if c.err == nil {
+		return "exit status 0"
+	}
+	return c.err.Error()
+}
+
 // kill ends the command with its children, unless its shell has ended.
 func (c *command) kill() {
 	if c == nil {

@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"errors"
+	"net"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -16,6 +17,9 @@ const (
 	maxPollGap     = time.Second // clients may be waiting
 	warnAfterPolls = 8           // failures in a row; the first ones may precede the registration
 )
+
+// pollDialer finds out within six seconds that the machine of a POP has fallen silent. Shorter polls would cost the POP more.
+var pollDialer = &net.Dialer{Timeout: pollGrace, KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: 3 * time.Second, Interval: time.Second, Count: 3}}
 
 // poller keeps one question open at a POP.
 type poller struct {

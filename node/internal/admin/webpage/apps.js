@@ -13,7 +13,7 @@ const reason = (state, why) => why || (state === 'unhealthy' ? 'disabled' : '') 
 const failed = n => n ? state(count(n), false) : '0'
 const isUp = b => ['up', 'full'].includes(b.state) // with a hard limit of 1, each request fills a backend
 const sleeps = b => ['asleep', 'starting'].includes(b.state) // which is no failure
-const upText = (up, asleep, all) => `${up} of ${all} up` + (asleep ? `, ${asleep} asleep` : '')
+const upText = (up, all, asleep, starting) => `${up} of ${all} up` + (starting ? `, ${starting} starting` : '') + (asleep ? `, ${asleep} asleep` : '')
 const backendState = b => sleeps(b) ? element('span', { class: 'faint' }, b.state) : state(b.state, b.state === 'up')
 
 function bytes (n = 0) {
@@ -24,7 +24,7 @@ function bytes (n = 0) {
 const some = list => list.slice(0, 5).join(', ') + (list.length > 5 ? ` and ${list.length - 5} more` : '')
 
 function protocol (s) {
-  if (s.http || (s.routed && !s.listen?.length)) return s.mode === 'tls-terminate' ? 'HTTPS' : 'HTTP'
+  if (s.http || ((s.routed || s.replay_from) && !s.listen?.length)) return s.mode === 'tls-terminate' ? 'HTTPS' : 'HTTP'
   return { tcp: 'TCP', 'tls-terminate': 'TLS', 'tls-passthrough': 'TLS passthrough' }[s.mode] || s.mode
 }
 
@@ -37,7 +37,7 @@ function certificate (s) {
 }
 
 function listeners (s) {
-  const where = s.private ? 'private' : some(s.listen || []) || (s.routed ? 'behind routes' : s.needs_default ? 'no listener' : 'default listener')
+  const where = s.private ? 'private' : some(s.listen || []) || (s.routed ? 'behind routes' : s.replay_from ? 'behind replays of ' + s.replay_from : s.needs_default ? 'no listener' : 'default listener')
   return s.faults?.length ? state(`${where}: ${plural(s.faults.length, 'problem')}`, false) : where
 }
 
@@ -46,7 +46,7 @@ function destination (s) {
   if (s.routes && !s.backends && !s.send_to) return 'by its routes'
   const up = s.up + (s.full ?? 0)
   const working = up + (s.asleep ?? 0)
-  const to = s.send_to ? 'to ' + s.send_to : state(upText(up, s.asleep, s.backends), working > 0 && working === s.backends)
+  const to = s.send_to ? 'to ' + s.send_to : state(upText(up, s.backends, s.asleep), working > 0 && working === s.backends)
   return element('span', {}, to, s.fallback ? ', fallback ' + s.fallback : null)
 }
 
@@ -107,7 +107,7 @@ function appCells (app, isWeb) {
   const t = own(traffic.apps, app.name)
   const clients = (t.served || 0) + (t.failed || 0) + (t.outcomes?.no_data || 0)
   const ofBackends = app.all.reduce((sum, b) => sum + (own(traffic.backends, b.id).clients || 0), 0) // also through a listener of another app
-  return cells([app.name ? name(app.name) : '(no app)', state(upText(app.up, app.asleep, app.all.length), app.all.length > 0 && app.working === app.all.length),
+  return cells([app.name ? name(app.name) : '(no app)', state(upText(app.up, app.all.length, app.asleep, app.starting), app.all.length > 0 && app.working === app.all.length),
     count(app.connections), count(clients || ofBackends), failed(t.failed), bytes(t.bytes_in), bytes(t.bytes_out)], isWeb)
 }
 
@@ -142,9 +142,9 @@ const hasWarning = app => (last.status.warnings || []).some(w =>
 // appOf sums up the backends of an app. It is broken if one is neither up nor asleep, or a warning names it.
 function appOf (name, all = []) {
   const up = all.filter(isUp).length
-  const asleep = all.filter(sleeps).length
-  const working = up + asleep
-  return { name, all, up, asleep, working, connections: all.reduce((sum, b) => sum + b.connections, 0), broken: working < all.length || hasWarning(name) }
+  const [asleep, starting] = ['asleep', 'starting'].map(word => all.filter(b => b.state === word).length)
+  const working = up + asleep + starting
+  return { name, all, up, asleep, starting, working, connections: all.reduce((sum, b) => sum + b.connections, 0), broken: working < all.length || hasWarning(name) }
 }
 
 // unfoldIfBroken unfolds an element once each time that it breaks.

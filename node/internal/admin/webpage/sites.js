@@ -107,9 +107,9 @@ function showTargets (site, backends) {
     app.broken ||= Boolean(blocked)
     return entry
   }))
-  const { up, asleep, all } = appOf(s.app, apps.flatMap(app => app.all))
+  const { up, asleep, starting, all } = appOf(s.app, apps.flatMap(app => app.all))
   const broken = s.maintenance || hasWarning(s.app) || apps.some(app => app.broken)
-  site.state.replaceChildren(state(s.maintenance ? 'in maintenance' : apps.length ? upText(up, asleep, all.length) : '', !broken))
+  site.state.replaceChildren(state(s.maintenance ? 'in maintenance' : apps.length ? upText(up, all.length, asleep, starting) : '', !broken))
   unfoldIfBroken(site.entry, broken)
 }
 

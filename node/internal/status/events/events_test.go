@@ -213,3 +213,14 @@ func TestFollowCalmly(t *testing.T) {
 		}
 	})
 }
+
+func TestWatchersSeeEachStateOfASleeper(t *testing.T) {
+	b := &mesh.Backend{ID: "a", Healthy: true, Registration: &mesh.Registration{}}
+	for _, want := range []string{mesh.Asleep, mesh.Starting} {
+		next := b.WithFailing(want)
+		if got := backendState(next); sameState(b, next) || got.State != want || got.Failing != "" {
+			t.Errorf("the change to %s is no event, or has the state %+v", want, got)
+		}
+		b = next
+	}
+}

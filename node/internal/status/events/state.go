@@ -28,7 +28,7 @@ func sameState(a, b *mesh.Backend) bool {
 	if x != y || (a.Check == nil) != (b.Check == nil) || a.Check != nil && *a.Check != *b.Check {
 		return false
 	}
-	return failing(a) == failing(b)
+	return failing(a) == failing(b) && a.SleepState() == b.SleepState()
 }
 
 // failing returns the fault that the agent of a backend reports, or "".
