@@ -184,8 +184,8 @@ func (s *shownSite) targetText(t shownTarget) string {
 	if t.Site != s.Service.App {
 		title += ", behind routes of " + t.Site
 	}
-	if t.way.Router != nil {
-		title = t.App + ", by replays of " + t.way.Router.App
+	if t.way.RouterOptions != nil {
+		title = t.App + ", by replays of " + t.way.RouterOptions.App
 	}
 	if t.way.IsLogin {
 		title += ", the login server"

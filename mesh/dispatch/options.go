@@ -59,8 +59,8 @@ func Options(site, target *mesh.Service) mesh.Service {
 
 // Options returns the service by which the requests of the way go to its target.
 func (w Way) Options() mesh.Service {
-	if w.Router != nil {
-		return ReplayOptions(w.Router, w.Target)
+	if w.RouterOptions != nil {
+		return ReplayOptions(w.RouterOptions, w.Target)
 	}
 	return Options(w.Site, w.Target)
 }

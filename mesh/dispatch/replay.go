@@ -28,12 +28,12 @@ var replayTargets = mesh.NewDerived(func(snap *mesh.Snapshot) map[string][]strin
 // Replays returns the ways on which the target of w can send its requests on. A request is replayed only once.
 func (w Way) Replays(snap *mesh.Snapshot) (all []Way) {
 	router := w.Options()
-	if w.Router != nil || !router.Replay || router.HTTP == "" || snap.Closed[router.App] != "" {
+	if w.RouterOptions != nil || !router.Replay || router.HTTP == "" || snap.Closed[router.App] != "" {
 		return nil
 	}
 	for _, app := range ReplayTargets(snap, router.App) {
 		next, block := To(snap, w.Site, app), ReplayBlock(snap, router.App, app)
-		next.Route, next.Router = w.Route, new(router)
+		next.Route, next.RouterOptions = w.Route, new(router)
 		for i := range next.Apps {
 			next.Apps[i].Block = cmp.Or(block, next.Apps[i].Block)
 		}

@@ -23,7 +23,7 @@ func TestWaysOfReplays(t *testing.T) {
 		snap := snapshotOf(t, options)
 		var got []string
 		for _, w := range dispatch.All(snap, new(snap.Service("web"))) {
-			if w.Router != nil {
+			if w.RouterOptions != nil {
 				got = append(got, fmt.Sprint(w, ": ", w.Open()))
 			}
 		}

@@ -30,8 +30,9 @@ type Way struct {
 	Site   *mesh.Service   // that the clients connect to; it need not speak HTTP
 	Route  httproute.Route // that names the target; only All sets it
 	Target *mesh.Service   // Site, unless a route names another app
-	Router *mesh.Service   // the options of the first target, if its replay leads to Target; otherwise nil
 	Apps   []App           // those of the target's --to or else its own, and then its fallback
+
+	RouterOptions *mesh.Service // the Options of the first target, if its replay leads to Target; otherwise nil
 
 	IsLogin bool // the target is asked as a login server, so its client rules and its maintenance do not apply
 }
@@ -164,14 +165,14 @@ func (w Way) String() string {
 	if w.Route.Path != "" {
 		name = fmt.Sprintf("the route %s of %s", w.Route.Pattern, w.Site.App)
 	}
-	if w.Router != nil {
+	if w.RouterOptions != nil {
 		return "a replay behind " + name
 	}
 	return name
 }
 
 // FirstTarget returns the app of the target, or that of the router if a replay leads there.
-func (w Way) FirstTarget() string { return cmp.Or(w.Router, w.Target).App }
+func (w Way) FirstTarget() string { return cmp.Or(w.RouterOptions, w.Target).App }
 
 // Open returns the names of the apps that are not blocked.
 func (w Way) Open() []string { return w.names(func(a App) bool { return a.Cause == "" }) }

@@ -60,7 +60,7 @@ func appsOf(snap *mesh.Snapshot, service *mesh.Service) (all []api.ServiceApp) {
 		return nil
 	}
 	for _, w := range dispatch.All(snap, service) {
-		if w.Router != nil { // the app chooses these requests, so they have no percentage
+		if w.RouterOptions != nil { // the app chooses these requests, so they have no percentage
 			continue
 		}
 		for _, app := range w.Apps {

@@ -32,7 +32,7 @@ func appsOf(s *mesh.Service) string {
 func isServed(snap *mesh.Snapshot, s *mesh.Service, serving map[string]int) bool {
 	return !slices.ContainsFunc(dispatch.Needed(snap, s), func(w dispatch.Way) bool {
 		app, ok := w.Serving(func(app string) bool { return serving[app] > 0 })
-		return w.Router == nil && (!ok || app.IsFallback) // a router need not have tenants
+		return w.RouterOptions == nil && (!ok || app.IsFallback) // a router need not have tenants
 	})
 }
 
