@@ -75,6 +75,7 @@ func TestAReplayReachesOnlyTheTenantThatItNames(t *testing.T) {
 		{"/", ` Instance="acme"; App=tenants; state=`, 200, "acme"},
 		{"/", "app=tenants;region=cc", 200, "acme"},
 		{"/", "app=tenants", 200, "zeta"},
+		{"/", toAcme + ";" + toAcme, 200, "acme"},
 		{"/broken", toAcme, 500, "acme"},
 		{"/jump", toAcme, 502, "replayed"},
 		{"/", "app=tenants;instance=", 502, "replayed"},
@@ -93,6 +94,7 @@ func TestAReplayReachesOnlyTheTenantThatItNames(t *testing.T) {
 		t.Run(c.to, func(t *testing.T) { b.replayed(t, c.path, c.to).expect(t, c.status, c.text) })
 	}
 	b.replayed(t, "/", "instance=acme", "Accept-Language", "app=tenants").expect(t, 200, "acme") // two lines
+	b.replayed(t, "/", toAcme, "Accept-Language", toAcme).expect(t, 200, "acme")
 }
 
 func TestTheTargetOfAReplayKeepsItsGuards(t *testing.T) {
