@@ -156,6 +156,27 @@ func TestATenantsResponseIsPrivateAndBindsOnlyTheRouter(t *testing.T) {
 	}
 }
 
+func TestAVisitorDoesNotWaitForAnotherTenantsResponse(t *testing.T) {
+	arrived, release, done := make(chan struct{}), make(chan struct{}), make(chan struct{})
+	slow := webBackend(t, "slow", func(http.ResponseWriter, *http.Request) {
+		close(arrived)
+		<-release
+	})
+	r, b := startRouter(t, cachingService(t), replaying, slow.of("tenants"))
+	other := r.browser(t, "HTTP/1.1")
+	go func() {
+		defer close(done)
+		other.replayed(t, "/", "app=tenants;instance=slow")
+	}()
+	defer func() { close(release); <-done }()
+	<-arrived
+	began := time.Now()
+	b.replayed(t, "/", toAcme).expect(t, 200, "acme")
+	if took := time.Since(began); took > 4*time.Second { // a request waits 5 s for a fill
+		t.Errorf("the visitor of acme has waited %v", took)
+	}
+}
+
 // The router's page has expired, and by now the URL belongs to a tenant.
 func TestATenantReplacesTheExpiredPageOfItsRouter(t *testing.T) {
 	needs.Slow(t)

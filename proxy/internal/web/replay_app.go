@@ -28,6 +28,9 @@ func (x *outbound) leaveRouter(app string, out *http.Request) error {
 	if block := dispatch.ReplayBlock(snap, x.route.App, app); block.Cause != "" {
 		return failure.Replay.Because(fmt.Errorf("%s names another app, but %s", replayHeader, logged(block.String())))
 	}
+	if x.stale != nil {
+		x.stale.refuseReplayed()
+	}
 	x.countRouter()
 	x.switchToTarget(x.site.replayTarget(new(snap.Service(app))))
 	for _, name := range conditions { // the cache may have replaced them by those of the router's expired page
