@@ -97,6 +97,26 @@ func TestAReplayReachesOnlyTheTenantThatItNames(t *testing.T) {
 	b.replayed(t, "/", toAcme, "Accept-Language", toAcme).expect(t, 200, "acme")
 }
 
+func TestAReplayCannotChooseTheFallbackOfItsTarget(t *testing.T) {
+	admins := []target{webBackend(t, "admin-1", saying("admin")).of("admin").at(1), webBackend(t, "admin-2", saying("admin")).of("admin").at(3)}
+	r, b := startRouter(t, site("web"), replaying, admins...)
+	tenants := tenantsService
+	tenants.Fallback = "admin"
+	r.setServices(nil, tenants)
+	for _, to := range []string{"instance=admin-1", "region=bb", "region=dd"} { // dd also has the dead tenant
+		b.replayed(t, "/", "app=tenants;"+to).expect(t, 503, "")
+	}
+	b.replayed(t, "/", toAcme).expect(t, 200, "acme")
+
+	tenants.SendTo = mesh.Shares{{App: "tenants", Parts: mesh.AllParts}, {App: "admin"}}
+	r.setServices(nil, tenants)
+	b.replayed(t, "/", "app=tenants;instance=admin-1").expect(t, 200, "admin")
+
+	tenants.SendTo = mesh.Shares{{App: "empty", Parts: mesh.AllParts}}
+	r.setServices(nil, tenants)
+	b.replayed(t, "/", "app=tenants").expect(t, 200, "admin")
+}
+
 func TestTheTargetOfAReplayKeepsItsGuards(t *testing.T) {
 	r, b := startRouter(t, site("web"), replaying)
 	r.setServices(map[string]string{"tenants": "the app is private"}, tenantsService)

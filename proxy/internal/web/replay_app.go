@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -13,10 +14,20 @@ import (
 )
 
 // A router is an app whose replay names another app, the target. The request is the target's from then on. The same URL
-// can lead the next visitor to another tenant, so the response is private, and nothing stands in for a target that fails.
+// can lead the next visitor to another tenant, so the response is private, and nothing of the router's stands in for a target.
 
 // hasLeftRouter reports whether a replay has given the request to another app.
 func (x *outbound) hasLeftRouter() bool { return x.site.isReplayTarget }
+
+// shunsApp reports whether an app is only the target's fallback, and the replay names an instance or a region.
+// Otherwise a router could choose that app while the target is up, although it has not agreed.
+func (x *outbound) shunsApp(app string) bool {
+	s := &x.site.service
+	if !x.hasLeftRouter() || !x.isDirected() || app == "" || app != s.Fallback {
+		return false
+	}
+	return !slices.Contains(dispatch.Own(x.server.cfg.Router.Snapshot(), s.App).Regular(), app)
+}
 
 // leaveRouter gives the request to the app that a replay names, and prepares out for it. It returns an error if the app
 // takes no replays from the router, or refuses the client.
