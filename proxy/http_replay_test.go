@@ -117,6 +117,17 @@ func TestAReplayCannotChooseTheFallbackOfItsTarget(t *testing.T) {
 	b.replayed(t, "/", "app=tenants").expect(t, 200, "admin")
 }
 
+func TestOnlyAnUnknownTenantCountsAsAFailedReplay(t *testing.T) {
+	r, b := startRouter(t, site("web"), replaying)
+	for _, to := range []string{"instance=dead", "region=dd", "instance=unknown", "instance=router", "region=zz"} {
+		b.replayed(t, "/", "app=tenants;"+to).expect(t, 503, "")
+	}
+	awaitTrue(t, "the dead tenant has the usual outcomes", func() bool {
+		counts := r.server.Outcomes()["tenants"]
+		return counts[outcome.NoReplay] == 3 && counts[outcome.ConnectFailed]+counts[outcome.NoBackend] == 2
+	})
+}
+
 func TestTheTargetOfAReplayKeepsItsGuards(t *testing.T) {
 	r, b := startRouter(t, site("web"), replaying)
 	r.setServices(map[string]string{"tenants": "the app is private"}, tenantsService)
