@@ -107,8 +107,8 @@ func PolicyMistakes(snap *mesh.Snapshot, service string) (all []PolicyMistake) {
 	if s.Checks != "" && s.Check != nil && s.Check.Kind == mesh.CheckOff {
 		add("", "--checks %s needs a health check, or no backend gets clients; set --health-check", s.Checks)
 	}
-	if why := whyNoReplays(snap, &s); why != "" {
-		add("", "--replay-from %s has no effect: %s", s.ReplayFrom, why)
+	for _, text := range replayMistakes(snap, &s) {
+		add("", "%s", text)
 	}
 	for _, a := range dispatch.To(snap, &s, "").Apps {
 		isSpare := a.Parts == 0 && !a.IsFallback && !a.OnlyByRule

@@ -26,11 +26,25 @@ func ignoredReplays(v *view) (all []api.Warning) {
 	return all
 }
 
-// whyNoReplays returns why no replay reaches a service that has --replay-from, or "". A private one is closed on purpose.
+// replayMistakes returns the texts about a --replay-from that cannot work.
+func replayMistakes(snap *mesh.Snapshot, s *mesh.Service) (all []string) {
+	if s.ReplayFrom == "" || s.Private { // a private service is closed on purpose
+		return nil
+	}
+	if sender := snap.NamedBy[s.ReplayFrom]; sender != "" && sender != s.App && dispatch.FollowsReplays(snap, sender) {
+		all = append(all, fmt.Sprintf("--replay-from %s has no effect on the clients of %s, because it names a service, and not an app of --to or --fallback; "+
+			"for those clients, give --replay-from %s", s.ReplayFrom, sender, shellescape.Quote(sender)))
+	} else if why := whyNoReplays(snap, s); why != "" {
+		all = append(all, fmt.Sprintf("--replay-from %s has no effect: %s", s.ReplayFrom, why))
+	}
+	return all
+}
+
+// whyNoReplays returns why no replay reaches a service that has --replay-from, or "".
 func whyNoReplays(snap *mesh.Snapshot, s *mesh.Service) string {
 	switch {
-	case s.ReplayFrom == "" || s.Private:
-		return ""
+	case s.ReplayFrom == s.App:
+		return "it names this service itself; name the service of the router"
 	case snap.Service(s.ReplayFrom).Mode == "":
 		return "there is no such service"
 	case !dispatch.FollowsReplays(snap, s.ReplayFrom):

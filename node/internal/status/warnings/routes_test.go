@@ -67,6 +67,23 @@ func TestAReplayCanBypassARestriction(t *testing.T) {
 	}
 }
 
+func TestMistakesOfAReplaysTarget(t *testing.T) {
+	for _, c := range []struct{ listen, options, want string }{
+		{"", "restrict_replay_from www", ""},
+		{"", "restrict_replay_from router", "no effect on the clients of www"},
+		{":82", "restrict_replay_from tenants http 1.1 replay 1", "names this service itself"},
+	} {
+		var p fakePOP
+		p.addService("www", ":80", "http", "1.1", "replay", "1", "send_to", "router=100")
+		p.addService("router", ":81", "http", "1.1", "replay", "1")
+		p.addService("tenants", c.listen, strings.Fields(c.options)...)
+		got := PolicyMistakes(mesh.NewSnapshot(mesh.POP{}, p.rows, nil), "tenants")
+		if (got == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(got), c.want) {
+			t.Errorf("with %s: %v, want %q", c.options, got, c.want)
+		}
+	}
+}
+
 func TestManyBypassesOfOneAppAreCounted(t *testing.T) {
 	var p fakePOP
 	p.addService("web", ":80", "http", "1.1", "restrict_routes", "/admin status=404\n/login rate_limit=1/1m")
