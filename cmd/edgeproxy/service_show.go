@@ -57,7 +57,7 @@ type shownTarget struct {
 	App       string   `json:"app"`
 	Site      string   `json:"site"`
 	Options   []string `json:"options,omitempty"`
-	Inherited []string `json:"inherited,omitempty"` // from Site
+	Inherited []string `json:"inherited,omitempty"` // from Site, or from the router of a replay
 
 	way dispatch.Way
 }
@@ -88,11 +88,19 @@ func readSite(ctx context.Context, pop api.POP, app string) (*shownSite, error) 
 	return s, cmp.Or(listErr, statusErr)
 }
 
-// waysOf returns the ways of an app's service, and those of the routes that lead to it.
+// waysOf returns the ways of an app's service, those of the routes and replays that lead to it, and its own replays.
 func waysOf(snap *mesh.Snapshot, app string) (all []dispatch.Way) {
 	for i, site := range snap.Services {
 		if site.App != app && slices.Contains(site.Routes.Targets(), app) {
-			all = append(all, dispatch.To(snap, &snap.Services[i], app))
+			w := dispatch.To(snap, &snap.Services[i], app)
+			all = append(append(all, w), w.Replays(snap)...)
+		}
+	}
+	for i := range snap.Services {
+		for _, w := range dispatch.All(snap, &snap.Services[i]) {
+			if w.RouterOptions != nil && w.Target.App == app {
+				all = append(all, w)
+			}
 		}
 	}
 	if own := snap.Service(app); len(all) == 0 || len(own.Listen) > 0 {
@@ -111,6 +119,11 @@ func (s *shownSite) addTarget(w dispatch.Way) {
 		return
 	}
 	shown := slices.Clone(ownLines)
+	if w.RouterOptions != nil {
+		for _, c := range dispatch.IgnoredOnReplays(w.Target) {
+			shown = append(shown, c.Key())
+		}
+	}
 	for _, setting := range w.Settings() {
 		shown = append(shown, setting.Key())
 		if word := optionWord(setting.Column, setting.Value); setting.From == t.App {
@@ -180,24 +193,28 @@ func maintenanceText(s api.Service) string {
 }
 
 func (s *shownSite) targetText(t shownTarget) string {
-	title := t.App
+	title, source, rules := t.App, t.Site, dispatch.ActiveRules(t.way.Target)
 	if t.Site != s.Service.App {
 		title += ", behind routes of " + t.Site
 	}
 	if t.way.RouterOptions != nil {
-		title = t.App + ", by replays of " + t.way.RouterOptions.App
+		source, rules = t.way.RouterOptions.App, nil
+		title = t.App + ", by replays of " + source
+		if t.Site != source && t.Site != s.Service.App {
+			title += " behind routes of " + t.Site
+		}
 	}
 	if t.way.IsLogin {
 		title += ", the login server"
 	}
 	text := fact("app", title) + fact("  own options", strings.Join(t.Options, " ")) +
-		fact("  inherited", around("from "+t.Site+": ", strings.Join(t.Inherited, " "), ""))
+		fact("  inherited", around("from "+source+": ", strings.Join(t.Inherited, " "), ""))
 	for _, m := range dispatch.Maintenance(s.snap, t.way.Site, t.way.Target) {
 		if m.App != s.Service.App && !t.way.IsLogin {
 			text += fact("  maintenance", maintenanceText(s.services[m.App]))
 		}
 	}
-	for _, r := range dispatch.ActiveRules(t.way.Target) {
+	for _, r := range rules {
 		text += fact("  match", r.Text)
 	}
 	for _, app := range t.way.Apps {

@@ -69,7 +69,7 @@ func (w Way) Options() mesh.Service {
 type Setting struct {
 	*schema.Column
 	Value any    // as the API shows it; false if the target turns a switch off
-	From  string // the app whose service sets it: the site or the target
+	From  string // the app whose service sets it: the site, the router or the target
 }
 
 // Settings returns the HTTP options and timeouts of Options that the site or the target sets.
@@ -79,6 +79,9 @@ func (w Way) Settings() (all []Setting) {
 		s, isOff := Setting{&c, c.Field.Show(&options), w.Site.App}, w.Target.HTTP == "" && slices.Contains(w.Target.Off, c.Key())
 		if s.Value == c.Field.Show(w.Target) {
 			s.From = w.Target.App
+		}
+		if w.RouterOptions != nil && (c.Key() != "access_log" || !w.Target.AccessLog) {
+			s.From, isOff = w.RouterOptions.App, false
 		}
 		if isOff && c.Key() == "reuse" {
 			s.Value = mesh.ReuseAlways
@@ -95,8 +98,13 @@ func Differences(site, a, b *mesh.Service) (flags []string) {
 	a, b = new(Options(site, a)), new(Options(site, b))
 	for _, c := range inherited {
 		if c.Field.Show(a) != c.Field.Show(b) {
-			flags = append(flags, "--"+cmp.Or(c.Flag, strings.ReplaceAll(c.Key(), "_", "-")))
+			flags = append(flags, Flag(&c))
 		}
 	}
 	return flags
+}
+
+// Flag returns the flag that sets an option, with its dashes.
+func Flag(c *schema.Column) string {
+	return "--" + cmp.Or(c.Flag, strings.ReplaceAll(c.Key(), "_", "-"))
 }

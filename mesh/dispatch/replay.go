@@ -3,9 +3,11 @@ package dispatch
 import (
 	"cmp"
 	"fmt"
+	"reflect"
 	"slices"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/schema"
 )
 
 // A router is a service whose app sends requests to another app by the header Fly-Replay. That app agrees by --replay-from.
@@ -74,3 +76,44 @@ func ReplayOptions(router, target *mesh.Service) mesh.Service {
 	v.Cache, v.EarlyHints = false, false
 	return v
 }
+
+// neverOnReplays are the keys of the options that ReplayOptions takes from neither service.
+var neverOnReplays = []string{"retry", "affinity_cookie", "affinity_key", "cache", "early_hints", "replay"}
+
+// IgnoredOnReplays returns the options that a target sets, but that do not apply to replayed requests.
+func IgnoredOnReplays(target *mesh.Service) []schema.Column {
+	return slices.DeleteFunc(slices.Clone(routersOptions), func(c schema.Column) bool {
+		if c.Key() == "match" {
+			return len(target.Match) == 0
+		}
+		return reflect.ValueOf(c.Field.Show(target)).IsZero()
+	})
+}
+
+var routersOptions = slices.DeleteFunc(mesh.Tables.Settings("services"), func(c schema.Column) bool {
+	isInherited := slices.ContainsFunc(inherited, func(o schema.Column) bool { return o.Key() == c.Key() })
+	return c.Key() == "access_log" || !isInherited && c.Key() != "match" && c.Key() != "affinity_key"
+})
+
+// NoEffectOnReplays returns the text that follows the flag of such an option in a message.
+func NoEffectOnReplays(key, router string) string {
+	if slices.Contains(neverOnReplays, key) {
+		return "has no effect on replays"
+	}
+	return "has no effect on replays; set it on " + router
+}
+
+// GetsOnlyReplays reports whether a service has --replay-from, and no listener, route or other service leads to it.
+func GetsOnlyReplays(snap *mesh.Snapshot, s *mesh.Service) bool {
+	return s.ReplayFrom != "" && len(s.Listen) == 0 && snap.NamedBy[s.App] == "" && !routeTargets.Of(snap)[s.App]
+}
+
+var routeTargets = mesh.NewDerived(func(snap *mesh.Snapshot) map[string]bool {
+	apps := map[string]bool{}
+	for i := range snap.Services {
+		for _, app := range snap.Services[i].Routes.Targets() {
+			apps[app] = true
+		}
+	}
+	return apps
+})

@@ -6,6 +6,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 )
 
 // WithDefaults returns the patch with what --website, --http and --cert self-signed imply. old is the service before it.
@@ -98,6 +99,9 @@ var errNoHost = &mesh.FieldError{Field: "host", Message: `is missing: name the s
 // checkHTTP returns an error if the options for HTTP do not fit the service s, which has the patch applied.
 func checkHTTP(s *mesh.Service, set api.ServicePatch) error {
 	needsHTTP := func(field string) error {
+		if s.ReplayFrom != "" && len(s.Listen) == 0 && !s.Routed {
+			return &mesh.FieldError{Field: field, Message: dispatch.NoEffectOnReplays(field, s.ReplayFrom)}
+		}
 		return &mesh.FieldError{Field: field, Message: "needs --http; for the target of a route, add the route first or give --routed"}
 	}
 	switch {

@@ -140,6 +140,7 @@ func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, res
 		service.HTTP, service.AffinityKey = httpAfter(set, old), *cmp.Or(set.AffinityKey, &old.AffinityKey)
 		service.Routed = *cmp.Or(set.Routed, &old.Routed) || len(dispatch.RoutedFrom(s.Router.Snapshot(), app)) > 0
 		service.Cache, service.EarlyHints = *cmp.Or(set.Cache, &old.Cache), *cmp.Or(set.EarlyHints, &old.EarlyHints)
+		service.ReplayFrom = *cmp.Or(set.ReplayFrom, &old.ReplayFrom)
 		if set.Match == nil {
 			service.Match = old.Match
 		}

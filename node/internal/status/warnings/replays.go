@@ -26,7 +26,7 @@ func ignoredReplays(v *view) (all []api.Warning) {
 	return all
 }
 
-// replayMistakes returns the texts about a --replay-from that cannot work.
+// replayMistakes returns the texts about a --replay-from that cannot work, and about the options that replays ignore.
 func replayMistakes(snap *mesh.Snapshot, s *mesh.Service) (all []string) {
 	if s.ReplayFrom == "" || s.Private { // a private service is closed on purpose
 		return nil
@@ -36,6 +36,11 @@ func replayMistakes(snap *mesh.Snapshot, s *mesh.Service) (all []string) {
 			"for those clients, give --replay-from %s", s.ReplayFrom, sender, shellescape.Quote(sender)))
 	} else if why := whyNoReplays(snap, s); why != "" {
 		all = append(all, fmt.Sprintf("--replay-from %s has no effect: %s", s.ReplayFrom, why))
+	}
+	if dispatch.GetsOnlyReplays(snap, s) {
+		for _, c := range dispatch.IgnoredOnReplays(s) {
+			all = append(all, dispatch.Flag(&c)+" "+dispatch.NoEffectOnReplays(c.Key(), s.ReplayFrom))
+		}
 	}
 	return all
 }

@@ -72,6 +72,10 @@ func TestMistakesOfAReplaysTarget(t *testing.T) {
 		{"", "restrict_replay_from www", ""},
 		{"", "restrict_replay_from router", "no effect on the clients of www"},
 		{":82", "restrict_replay_from tenants http 1.1 replay 1", "names this service itself"},
+		{"", "restrict_replay_from www http h2c access_log 1", ""},
+		{"", "restrict_replay_from www queue_timeout_secs 300", "--queue-timeout has no effect on replays; set it on www"},
+		{"", "restrict_replay_from www http 1.1 cache 1", "--cache has no effect on replays }"},
+		{":82", "restrict_replay_from www queue_timeout_secs 300", ""},
 	} {
 		var p fakePOP
 		p.addService("www", ":80", "http", "1.1", "replay", "1", "send_to", "router=100")
