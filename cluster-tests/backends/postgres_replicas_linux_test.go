@@ -7,6 +7,7 @@ import (
 	"net/http/cookiejar"
 	"os/exec"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
@@ -18,6 +19,8 @@ type dbMachine struct {
 	name string
 	dir  string // has the server's socket and its directory data
 	site string // the URL of the web app at the machine's POP
+
+	isPrimary atomic.Bool // for the check; to start psql for each one can take longer than its timeout
 }
 
 func (m *dbMachine) query(sql string) (string, error) {
@@ -50,7 +53,7 @@ func (m *dbMachine) startDatabase(t *testing.T) {
 
 // checkPrimary responds as Patroni does at /primary.
 func (m *dbMachine) checkPrimary(w http.ResponseWriter, _ *http.Request) {
-	if isReplica, _ := m.query("SELECT pg_is_in_recovery()"); isReplica != "f" {
+	if !m.isPrimary.Load() {
 		w.WriteHeader(http.StatusServiceUnavailable)
 	}
 }
@@ -116,6 +119,7 @@ func TestReplicasGuide(t *testing.T) {
 	eu, us := &dbMachine{name: "eu", dir: ownedDir(t)}, &dbMachine{name: "us", dir: ownedDir(t)}
 	eu.run(t, "initdb", "-U", "app", "--auth=trust", "--no-sync")
 	eu.startDatabase(t)
+	eu.isPrimary.Store(true)
 	eu.mustQuery(t, "CREATE TABLE notes (n int)")
 	us.run(t, "pg_basebackup", "-h", eu.dir, "-U", "app", "--write-recovery-conf", "--checkpoint=fast", "--no-sync")
 	us.startDatabase(t)
@@ -160,8 +164,10 @@ func TestReplicasGuide(t *testing.T) {
 	expectWrite(eu, us, 1)
 
 	eu.mustQuery(t, fmt.Sprintf("ALTER SYSTEM SET primary_conninfo = 'host=%s user=app'", us.dir))
+	eu.isPrimary.Store(false)
 	eu.run(t, "pg_ctl", "stop", "--mode=fast")
 	us.mustQuery(t, "SELECT pg_promote()")
+	us.isPrimary.Store(true)
 	harness.Overwrite(t, eu.dir+"/data/standby.signal", nil)
 	harness.MustRunTool(t, "chown", "--reference", eu.dir, eu.dir+"/data/standby.signal")
 	eu.startDatabase(t)
