@@ -161,11 +161,35 @@ func TestALoginServerCannotReplayToAnotherApp(t *testing.T) {
 }
 
 func TestNothingStandsInForATenant(t *testing.T) {
-	for _, standIn := range []string{"spare", "/jump"} {
+	for _, standIn := range []string{"spare", "/page"} {
 		_, b := startRouter(t, withRoutes(t, site("web"), "/ to=web if_missing="+standIn), replaying, namedBackends(t, "spare-1")...)
 		b.replayed(t, "/missing", toAcme).expect(t, 404, "acme")
 		b.replayed(t, "/", "app=tenants;instance=dead").expect(t, 503, "")
 	}
+}
+
+// jumpingPage is a directory that has only /index.html, which asks for a replay.
+type jumpingPage struct{}
+
+func (jumpingPage) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.RequestURI != "/index.html" {
+		return &http.Response{StatusCode: http.StatusNotFound, Header: http.Header{}, Body: http.NoBody}, nil
+	}
+	return &http.Response{StatusCode: http.StatusOK, Header: http.Header{"Fly-Replay": {"instance=zeta"}}, Body: http.NoBody}, nil
+}
+
+func TestThePageForATenantsMissingFileGetsNoSecondReplay(t *testing.T) {
+	web := site("web")
+	web.Replay = true
+	targets := []target{webBackend(t, "router", replaying), deadBackend(t, "acme").of("tenants"), tenantBackend(t, "zeta")}
+	r := startSites(t, setup{quiet: true, targets: targets, Directory: func(*mesh.Backend) http.RoundTripper { return jumpingPage{} }}, web)
+	snap := snapshot(t, targets)
+	acme := *snap.Backends.Get("acme")
+	acme.Files, acme.SPA = "/srv/site", true
+	meshtest.AddBackends(&snap.Backends, acme)
+	r.router.Update(snap, time.Now())
+	r.setServices(nil, tenantsService, web)
+	r.browser(t, "HTTP/1.1").replayed(t, "/a", toAcme).expect(t, 404, "")
 }
 
 func TestATenantsResponseIsPrivateAndBindsOnlyTheRouter(t *testing.T) {
