@@ -22,7 +22,8 @@ var foreignNames = strings.Fields(`--network --only --scale accept_ra add_header
 	proxy_hide_header proxy_read_timeout remote_ip request_body response_header_timeout sched_yield temp_store tls_config use_backend
 	--volume expires_in file_server proxy_params real_ip_header server_name set_real_ip_from try_files
 	auto_prepend_file fastcgi_pass path_end post_max_size process_control_timeout upload_max_filesize client_auth ssl_verify_client
-	http_req_rate force_https internal_port prefer_instance primary_region proxy_proto replay_cache`)
+	http_req_rate force_https internal_port prefer_instance primary_region proxy_proto replay_cache
+	auto_start_machines auto_stop_machines min_machines_running`)
 
 // TestDocs checks that the links of all pages lead somewhere, and that the commands, flags, variables,
 // settings, metrics and tests in them exist.
