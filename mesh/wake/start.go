@@ -37,7 +37,7 @@ func (c *covers) toStart(app App, now time.Time) map[string]bool {
 	for _, d := range app.Demands {
 		uncovered := d.Clients
 		for _, b := range app.Backends {
-			if isUp := b.Works || b.MayWake() && b.SleepState() == mesh.Starting; isUp && d.Allows(b.Backend) {
+			if isComingOrUp(b) && d.Allows(b.Backend) {
 				uncovered -= c.cover(app, b, now)
 			}
 		}
@@ -49,6 +49,11 @@ func (c *covers) toStart(app App, now time.Time) map[string]bool {
 		}
 	}
 	return wanted
+}
+
+func isComingOrUp(b Backend) bool {
+	isStarting := b.MayWake() && b.SleepState() == mesh.Starting
+	return b.Works || isStarting
 }
 
 func isAsleep(b Backend) bool { return b.MayWake() && b.SleepState() == mesh.Asleep }
@@ -89,11 +94,10 @@ type visits struct {
 // It is false with a hard limit, because the number of such backends follows the load.
 func (v *visits) misses(app App, index int, now time.Time) bool {
 	b := app.Backends[index]
-	isBefore := func(other Backend) bool { return other.Region == b.Region && other.MayWake() }
-	isUp := func(other Backend) bool {
-		return other.Region == b.Region && (other.Works || other.MayWake() && !isAsleep(other))
-	}
-	if b.HardLimit > 0 || b.Region != app.Region || !isAsleep(b) || slices.ContainsFunc(app.Backends[:index], isBefore) || slices.ContainsFunc(app.Backends, isUp) {
+	sleepsHere := func(other Backend) bool { return other.Region == b.Region && isAsleep(other) }
+	servesHere := func(other Backend) bool { return other.Region == b.Region && isComingOrUp(other) }
+	isCandidate := b.HardLimit == 0 && b.Region == app.Region && slices.IndexFunc(app.Backends, sleepsHere) == index
+	if !isCandidate || slices.ContainsFunc(app.Backends, servesHere) {
 		*v = visits{}
 		return false
 	}

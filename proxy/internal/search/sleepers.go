@@ -42,7 +42,9 @@ func (s *Search) findSleeper(f *Finder, g *Goal, takesAny bool, now time.Time) b
 		f.router.Waiters().Add(demand)
 		s.sleeper.demand, s.sleeper.isCounted = demand, true
 	}
-	s.sleeper.awaitsStart = s.sleeper.awaitsStart || takesAny && found.IsNeeded && !g.Query.IsHosted
+	if takesAny && found.IsNeeded && !g.Query.IsHosted {
+		s.sleeper.awaitsStart = true
+	}
 	return !g.Query.IsHosted
 }
 

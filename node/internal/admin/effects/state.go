@@ -130,7 +130,8 @@ func (s *state) backendsOf(app string) backendCounts {
 			counts.unlimited = b.ID
 		}
 		counts.hasLoopbackBackend = counts.hasLoopbackBackend || seesOnlyLoopback(b)
-		if !s.pop.lacks(b.At) && (b.MayWake() || b.Routable() && !s.pop.IsDown(b)) {
+		works := b.Routable() && !s.pop.IsDown(b)
+		if !s.pop.lacks(b.At) && (works || b.MayWake()) {
 			counts.usable++
 			if s.change.isStandby(b, s.pop) {
 				counts.standbys++
