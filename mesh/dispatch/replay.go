@@ -90,9 +90,11 @@ func IgnoredOnReplays(target *mesh.Service) []schema.Column {
 	})
 }
 
+// routersOptions are the options of which a replayed request does not get the target's value.
 var routersOptions = slices.DeleteFunc(mesh.Tables.Settings("services"), func(c schema.Column) bool {
 	isInherited := slices.ContainsFunc(inherited, func(o schema.Column) bool { return o.Key() == c.Key() })
-	return c.Key() == "access_log" || !isInherited && c.Key() != "match" && c.Key() != "affinity_key"
+	isRouters := isInherited || c.Key() == "match" || c.Key() == "affinity_key"
+	return !isRouters || c.Key() == "access_log"
 })
 
 // NoEffectOnReplays returns the text that follows the flag of such an option in a message.

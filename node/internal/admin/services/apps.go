@@ -60,7 +60,8 @@ func (s Services) snapshotOf(tx *sqlite.Tx) (*mesh.Snapshot, error) {
 // An expired backend counts too, because its agent may only be cut off.
 func checkUnused(snap *mesh.Snapshot, app string) error {
 	for _, sender := range dispatch.Senders(snap, app) {
-		if s := snap.Service(sender); slices.Contains(s.ServingApps(), app) || slices.Contains(s.Routes.Targets(), app) { // a router's service does not name its targets
+		// A router is a sender too, but its service does not name its targets, so it needs none of them.
+		if s := snap.Service(sender); slices.Contains(s.ServingApps(), app) || slices.Contains(s.Routes.Targets(), app) {
 			return fmt.Errorf("%w: the service %s uses app %s; first remove that route, --to or --fallback\nto see it: edgeproxy service show %s",
 				api.ErrConflict, sender, app, shellescape.Quote(sender))
 		}
