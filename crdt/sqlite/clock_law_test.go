@@ -191,8 +191,18 @@ func (s *claimTest) copyOrRestore(c, other *claimPOP) {
 
 // heldRecords returns all records of a POP, each merged with its changes in the quarantine.
 func (s *claimTest) heldRecords(c *claimPOP) map[crdt.Key]crdt.Record {
-	all := c.all()
-	err := c.withReplica(s.t.Context(), func(p *replica) error {
+	all := map[crdt.Key]crdt.Record{}
+	// c.all would leave out the rows whose delete is in the quarantine.
+	err := c.scanAll(s.t.Context(), func(rec crdt.Record, damaged error) {
+		if damaged != nil {
+			s.r.Error(damaged)
+		}
+		all[rec.Key] = clone(rec)
+	})
+	if err != nil {
+		s.r.Fatal(err)
+	}
+	err = c.withReplica(s.t.Context(), func(p *replica) error {
 		held, err := p.readQuarantine(context.Background(), c.writer, "")
 		for _, h := range held {
 			if rec, there := all[h.rec.Key]; there {
