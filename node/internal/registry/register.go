@@ -74,8 +74,7 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 			return &mesh.FieldError{Field: "ip", Message: fmt.Sprintf("%q is not an IP address; only an operator can give a backend a host name", b.Host)}
 		}
 		refusal, isLocal := r.checkAddress(set, b.Addr)
-		set.Local = set.Local || isLocal
-		if b.At, err = r.putPOP(tx, set, b); err != nil {
+		if b.At, err = r.putPOP(tx, set, b, isLocal); err != nil {
 			return err
 		}
 		if b.Addr != before.Addr || !expiry.IsNewest(r.router.Snapshot(), &b) { // it becomes the newest there
@@ -139,7 +138,8 @@ func (r *Registry) recordHeartbeat(id string, h heartbeat) {
 
 // putPOP records that only this POP reaches a local backend, or only its region a private one, and returns its
 // Backend.At. Any other registration keeps the stored value, so a forgotten flag opens no address to other POPs.
-func (r *Registry) putPOP(tx *sqlite.Tx, set api.Registration, b mesh.Backend) (string, error) {
+// An address that isLocal needs no flag, unless it would take the ID from a region.
+func (r *Registry) putPOP(tx *sqlite.Tx, set api.Registration, b mesh.Backend, isLocal bool) (string, error) {
 	at, err := tables.StoredPOP(tx, b.ID)
 	if err != nil {
 		return "", err
@@ -152,6 +152,9 @@ func (r *Registry) putPOP(tx *sqlite.Tx, set api.Registration, b mesh.Backend) (
 	if stored := mesh.ReachRegion(b.At); stored != "" && stored != region {
 		const text = "%w: %s is in the private network of region %s, not %s: give the agent another --id, or the right --region"
 		return "", fmt.Errorf(text, api.ErrExists, b.ID, stored, region)
+	}
+	if isLocal && !mesh.ReachIsRegion(b.At) {
+		set.Local = true
 	}
 	if !set.Local && !set.Private {
 		return b.At, b.CheckAddress()
