@@ -95,14 +95,16 @@ func (p *Planner) planSleep(app App, index int, w *watch, idleTime time.Duration
 			w.neededAt = now
 		}
 	}
-	isIdle := true
+	for _, other := range watched {
+		w.usedAt = later(w.usedAt, p.useOf(other.ID, now).usedAt)
+	}
+	idleSince := w.usedAt
+	if maySpare && w.neededAt.Before(idleSince) {
+		idleSince = w.neededAt
+	}
+	due, isIdle := idleSince.Add(idleTime), true
 	for _, other := range watched {
 		u := p.useOf(other.ID, now)
-		idleSince := later(u.usedAt, w.since)
-		if maySpare && w.neededAt.Before(idleSince) {
-			idleSince = w.neededAt
-		}
-		due := idleSince.Add(idleTime)
 		isIdle = isIdle && !u.surveyedAt.Before(due)
 		gap := max(idleTime/surveysPerIdleTime, minSurveyGap)
 		if mayBeLast := !now.Before(due) && u.askedAt.Before(due); mayBeLast {

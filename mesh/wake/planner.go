@@ -66,6 +66,7 @@ type watch struct {
 	since     time.Time
 	lastAsked time.Time
 	neededAt  time.Time // for MaySleep: when the app's load last needed the backend
+	usedAt    time.Time // for MaySleep: the last use of a watched backend, also of one that has gone to sleep since
 	farVisits visits    // for MustStart
 }
 
@@ -132,7 +133,7 @@ func (p *Planner) watchOf(id string, q Question, now time.Time) *watch {
 		p.watches, p.uses = map[string]*watch{}, map[string]*use{}
 	}
 	if w := p.watches[id]; w == nil || w.question != q {
-		p.watches[id] = &watch{question: q, since: now, neededAt: now}
+		p.watches[id] = &watch{question: q, since: now, neededAt: now, usedAt: now}
 	}
 	p.watches[id].lastAsked = now
 	return p.watches[id]

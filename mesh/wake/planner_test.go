@@ -121,6 +121,29 @@ func TestWhichBackendsSleep(t *testing.T) {
 	}
 }
 
+func TestFirstOfAPoolOutlastsTheUseOfOneThatSleepsNow(t *testing.T) {
+	const lastUse, idleTime = 20 * second, 8 * second
+	var p wake.Planner
+	app := wake.App{Backends: backends(1, "ap1 awake", "eu1 awake"), IsPooled: true}
+	requests := map[string]wake.Request{"ap1": {Question: wake.MaySleep, IdleTime: idleTime}}
+	for passed := time.Duration(0); passed < time.Minute; passed += 100 * time.Millisecond {
+		if passed == lastUse {
+			app.Backends = backends(1, "ap1 awake", "eu1 asleep")
+		}
+		steps, survey := p.Plan(app, requests, start.Add(passed))
+		if steps["ap1"] == wake.Sleep {
+			if passed < lastUse+idleTime-second { // a survey is up to a second old
+				t.Errorf("ap1 sleeps %v after the last use of eu1, want about %v", passed-lastUse, idleTime)
+			}
+			return
+		}
+		for _, id := range survey {
+			p.Surveyed(id, map[string]wake.Usage{"eu1": busy(passed)}[id], start.Add(passed))
+		}
+	}
+	t.Error("ap1 never sleeps")
+}
+
 func TestRegionWithSteadyVisitorsGetsItsBackend(t *testing.T) {
 	for name, c := range map[string]struct {
 		hardLimit int64
