@@ -27,7 +27,7 @@ const (
 	MaxIdleTime = 7 * 24 * time.Hour
 )
 
-// Question is what an agent asks about its backend.
+// Question names the state in which an agent waits for a Step from a POP.
 type Question string
 
 const (
@@ -46,7 +46,7 @@ func (q Question) IsValid() bool { return q == MaySleep || q == MustStart || q.a
 
 func (q Question) awaitsStop() bool { return q == MayStop || q == MayReset }
 
-// Step is what a POP tells an agent to do.
+// Step is a POP's instruction to an agent, in response to a Question.
 type Step string
 
 const (

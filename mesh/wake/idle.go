@@ -40,7 +40,7 @@ func (u Usage) hasLeft(b *mesh.Backend) bool {
 	return u.Connections == 0 && u.AsleepMS >= b.Registration.Heartbeat.UnixMilli()
 }
 
-// use is what the surveys have shown of one backend.
+// use has the times of one backend's surveys, and the result of the last one.
 type use struct {
 	lastRead   time.Time // by Plan
 	askedAt    time.Time // when the last survey began

@@ -151,7 +151,8 @@ func (w *world) advance() {
 }
 
 func (p *pop) reaches(other *pop) bool {
-	return !p.isDead && !other.isDead && (p == other || !p.isCut && !other.isCut)
+	bothLive, neitherIsCut := !p.isDead && !other.isDead, !p.isCut && !other.isCut
+	return bothLive && (p == other || neitherIsCut)
 }
 
 func (w *world) reachesWorker(p *pop, b *worker) bool {

@@ -25,7 +25,9 @@ type Demand struct {
 
 // Allows reports whether the backend may serve the clients.
 func (d Demand) Allows(b *mesh.Backend) bool {
-	return d.App == b.App && (d.Region == "" || d.Region == b.Region) && (d.Backend == "" || d.Backend == b.ID)
+	allowsRegion := d.Region == "" || d.Region == b.Region
+	allowsID := d.Backend == "" || d.Backend == b.ID
+	return d.App == b.App && allowsRegion && allowsID
 }
 
 // Text returns the demand without its app, for a note in a report.

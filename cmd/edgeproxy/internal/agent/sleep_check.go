@@ -26,7 +26,7 @@ const (
 	commandPatience = 2 * time.Second
 )
 
-// probe is what the agent has found out about its port since the check last failed.
+// probe has the results of the test for a hollow port. Each failed check resets it.
 type probe struct {
 	isSolid  bool // it is not hollow
 	wasEarly bool // the agent has connected before a start command had ended
