@@ -26,7 +26,7 @@ write_files:
       api_addr: 127.0.0.1:8180
       api_token: "@/etc/edgeproxy/api.token"
 runcmd:
-  - curl -fsSLo /run/edgeproxy.deb https://packages.example.com/edgeproxy_1.1.0_amd64.deb
+  - curl -fsSLo /run/edgeproxy.deb https://packages.example.com/edgeproxy_2.0.0_amd64.deb
   - dpkg -i /run/edgeproxy.deb
   - (umask 027; edgeproxy keygen >/etc/edgeproxy/api.token)
   - chgrp -R edgeproxy /etc/edgeproxy

@@ -210,7 +210,7 @@ echo '%s' >/etc/ssl/certs/ca-certificates.crt
 echo '%s example.com www.example.com shop.example.com' >>/etc/hosts
 systemd-run --quiet --unit myapp /mnt/mock-backend -id web-$(hostname) -region x -addr 127.0.0.1 -port 3000`
 
-const installPackage = "sudo dpkg -i edgeproxy_1.1.0_amd64.deb"
+const installPackage = "sudo dpkg -i edgeproxy_2.0.0_amd64.deb"
 
 // installPackages installs the package on each machine.
 func (s *guideStage) installPackages() {

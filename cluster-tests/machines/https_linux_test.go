@@ -29,8 +29,8 @@ func TestHTTPSFromNothing(t *testing.T) {
 		commands++
 		return m.run(command)
 	}
-	as(eu, "dpkg -i /mnt/edgeproxy_1.1.0_amd64.deb")
-	as(us, "dpkg -i /mnt/edgeproxy_1.1.0_amd64.deb")
+	as(eu, "dpkg -i /mnt/edgeproxy_2.0.0_amd64.deb")
+	as(us, "dpkg -i /mnt/edgeproxy_2.0.0_amd64.deb")
 	join := regexp.MustCompile(`edgeproxy join .*`).FindString(as(eu, "edgeproxy init --region eu --public-zone edge.example.com"))
 	as(us, join+" --region us")
 	as(eu, "edgeproxy backend add web-eu --app web --region eu --addr "+eu.addr+":3000")

@@ -131,7 +131,7 @@ func sharedFiles(t *testing.T) string {
 
 func builtPackages(t *testing.T) []string {
 	t.Helper()
-	packages, _ := filepath.Glob(filepath.Join(harness.RepoRoot, "dist/edgeproxy_1.1.[01]_amd64.deb")) // the pattern is valid
+	packages, _ := filepath.Glob(filepath.Join(harness.RepoRoot, "dist/edgeproxy_2.0.[01]_amd64.deb")) // the pattern is valid
 	if len(packages) != 2 {
 		t.Fatalf("found the packages %q; .ci/prepare makes two versions", packages)
 	}

@@ -28,7 +28,7 @@ func TestPackages(t *testing.T) {
 	eu, us, _ := startMachines(t)
 
 	for _, m := range []*machine{eu, us} {
-		if out := m.run("dpkg -i /mnt/edgeproxy_1.1.0_amd64.deb"); !strings.Contains(out, "edgeproxy init") {
+		if out := m.run("dpkg -i /mnt/edgeproxy_2.0.0_amd64.deb"); !strings.Contains(out, "edgeproxy init") {
 			t.Errorf("the package does not say what comes next: %s", out)
 		}
 		if out, _ := m.try("systemctl is-active edgeproxy"); out != "inactive" {
@@ -93,11 +93,11 @@ func TestPackages(t *testing.T) {
 		failed := make(chan string, 1)
 		go func() { out, err := us.try(load); failed <- fmt.Sprint(out, err) }()
 		us.run("until [ -e /tmp/asked ]; do sleep 0.1; done")
-		us.run("dpkg -i /mnt/edgeproxy_1.1.1_amd64.deb && sleep 5 && touch /tmp/done") // clients go on while the old processes end
+		us.run("dpkg -i /mnt/edgeproxy_2.0.1_amd64.deb && sleep 5 && touch /tmp/done") // clients go on while the old processes end
 		if out := <-failed; out != "<nil>" {
 			t.Errorf("clients failed: %s", out)
 		}
-		if out := us.run(`curl -s -H "Authorization: Bearer $(cat /etc/edgeproxy/api.token)" localhost:8180/api/v1/status`); !strings.Contains(out, `"version":"1.1.1"`) {
+		if out := us.run(`curl -s -H "Authorization: Bearer $(cat /etc/edgeproxy/api.token)" localhost:8180/api/v1/status`); !strings.Contains(out, `"version":"2.0.1"`) {
 			t.Errorf("the old version still runs: %.300s", out)
 		}
 		us.run(`perl -e 'do "/etc/needrestart/conf.d/edgeproxy.conf"; %r = %{$nrconf{override_rc}}; exit !grep { "edgeproxy.service" =~ $_ && !$r{$_} } keys %r'`)
@@ -187,7 +187,7 @@ func TestPackages(t *testing.T) {
 
 	t.Run("a unit of one's own", func(t *testing.T) {
 		mustDocker(t, "cp", filepath.Join(harness.RepoRoot, "deploy/edgeproxy.service"), eu.id+":/etc/systemd/system/")
-		if out := eu.run("dpkg -i /mnt/edgeproxy_1.1.1_amd64.deb"); !strings.Contains(out, "/etc/systemd/system/edgeproxy.service stays in use") {
+		if out := eu.run("dpkg -i /mnt/edgeproxy_2.0.1_amd64.deb"); !strings.Contains(out, "/etc/systemd/system/edgeproxy.service stays in use") {
 			t.Errorf("the package does not name the unit: %s", out)
 		}
 		eu.run("test -e /etc/systemd/system/edgeproxy.service && systemctl is-active edgeproxy")
@@ -197,8 +197,8 @@ func TestPackages(t *testing.T) {
 		us.run("systemctl is-active edgeproxy-agent@model")
 		us.run("dpkg -r edgeproxy && test -s /etc/edgeproxy/cluster.key && test -s /var/lib/edgeproxy/routing.db")
 		us.run("! systemctl is-active edgeproxy-agent@model")
-		us.run("dpkg -i /mnt/edgeproxy_1.1.1_amd64.deb && systemctl enable --now edgeproxy && edgeproxy backend list | grep web-eu")
-		us.run("rm /etc/edgeproxy/*.yaml; systemctl stop edgeproxy; dpkg -i /mnt/edgeproxy_1.1.1_amd64.deb")
+		us.run("dpkg -i /mnt/edgeproxy_2.0.1_amd64.deb && systemctl enable --now edgeproxy && edgeproxy backend list | grep web-eu")
+		us.run("rm /etc/edgeproxy/*.yaml; systemctl stop edgeproxy; dpkg -i /mnt/edgeproxy_2.0.1_amd64.deb")
 		if out, err := us.try("edgeproxy init --region us 2>&1"); err == nil || strings.Contains(out, "serves") {
 			t.Errorf("init takes the data of another mesh for its own: %s", out)
 		}
@@ -209,7 +209,7 @@ func TestPackages(t *testing.T) {
 	})
 
 	t.Run("installed anew", func(t *testing.T) {
-		us.run("dpkg -i /mnt/edgeproxy_1.1.1_amd64.deb")
+		us.run("dpkg -i /mnt/edgeproxy_2.0.1_amd64.deb")
 		if out, err := us.try("edgeproxy join --region us " + token + " 2>&1"); err == nil || !strings.Contains(out, "pop forget us1") {
 			t.Errorf("a POP without its key is let in, or does not say what helps: %s, %v", out, err)
 		}
@@ -234,7 +234,7 @@ func TestPackages(t *testing.T) {
 	})
 
 	t.Run("restore before the first start", func(t *testing.T) {
-		us.run("dpkg -P edgeproxy && dpkg -i /mnt/edgeproxy_1.1.1_amd64.deb && ! test -e /var/lib/edgeproxy")
+		us.run("dpkg -P edgeproxy && dpkg -i /mnt/edgeproxy_2.0.1_amd64.deb && ! test -e /var/lib/edgeproxy")
 		us.configure("region", "us")
 		us.run("edgeproxy check && edgeproxy restore /tmp/copy.db --db /var/lib/edgeproxy/routing.db && edgeproxy check")
 		us.run("systemctl start edgeproxy && edgeproxy backend set web-eu --weight 3 && edgeproxy check")

@@ -14,7 +14,7 @@ import (
 )
 
 // sourceVersion is the version of this source. package.sh and release.sh read this line.
-const sourceVersion = "1.1"
+const sourceVersion = "2.0"
 
 // release replaces that version. The linker sets it: -ldflags "-X main.release=1.2.3".
 var release string

@@ -2,7 +2,7 @@
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [base]
-images: [{ name: edgeproxy, newName: registry.example.com/edgeproxy, newTag: 1.1.0 }]
+images: [{ name: edgeproxy, newName: registry.example.com/edgeproxy, newTag: 2.0.0 }]
 replicas: [{ name: edgeproxy, count: 3 }]
 configMapGenerator: # a change restarts the pods one by one
   - name: edgeproxy

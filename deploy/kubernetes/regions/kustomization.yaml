@@ -4,7 +4,7 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [../base]
 patches: [{ path: host-ports.yaml }]
-images: [{ name: edgeproxy, newName: registry.example.com/edgeproxy, newTag: 1.1.0 }]
+images: [{ name: edgeproxy, newName: registry.example.com/edgeproxy, newTag: 2.0.0 }]
 replicas: [{ name: edgeproxy, count: 3 }] # each needs a node of its own
 configMapGenerator:
   - name: edgeproxy

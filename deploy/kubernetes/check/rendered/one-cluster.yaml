@@ -40,7 +40,7 @@ spec:
         envFrom:
         - configMapRef:
             name: edgeproxy-k5k7gd7bgb
-        image: registry.example.com/edgeproxy:1.1.0
+        image: registry.example.com/edgeproxy:2.0.0
         lifecycle:
           preStop:
             sleep:

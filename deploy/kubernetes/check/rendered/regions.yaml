@@ -44,7 +44,7 @@ spec:
         envFrom:
         - configMapRef:
             name: edgeproxy-b2kbd2h8b9
-        image: registry.example.com/edgeproxy:1.1.0
+        image: registry.example.com/edgeproxy:2.0.0
         lifecycle:
           preStop:
             sleep:
