@@ -13,9 +13,10 @@ import (
 
 // serviceOptions has the targets that are edgeproxy with one more option, and the only measures in which they take part.
 var serviceOptions = map[string]struct{ flags, measures []string }{
-	edgeproxyRetry: {[]string{"--retry"}, []string{"outliers", "pair1", "pair2"}},
-	edgeproxyQueue: {[]string{"--queue-timeout", "1s"}, []string{"overload"}},
-	edgeproxyMatch: {matchFlags(), []string{"pair1", "pair2"}},
+	edgeproxyRetry:     {[]string{"--retry"}, []string{"outliers", "pair1", "pair2"}},
+	edgeproxyStateless: {[]string{"--stateless"}, []string{"outliers", "pair1", "pair2"}},
+	edgeproxyQueue:     {[]string{"--queue-timeout", "1s"}, []string{"overload"}},
+	edgeproxyMatch:     {matchFlags(), []string{"pair1", "pair2"}},
 }
 
 // matchFlags returns 16 rules that no request meets, so that each request is compared with all.

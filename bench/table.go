@@ -60,7 +60,7 @@ func (r *results) notes() string {
 		}
 	}
 	b.WriteString(r.ratios(edgeproxy, edgeproxyBefore) + r.ratios(edgeproxyRoutes, edgeproxy) + r.ratios(edgeproxyLimit, edgeproxyRoutes))
-	b.WriteString(r.ratios(edgeproxyRetry, edgeproxy) + r.ratios(edgeproxyMatch, edgeproxy))
+	b.WriteString(r.ratios(edgeproxyRetry, edgeproxy) + r.ratios(edgeproxyStateless, edgeproxy) + r.ratios(edgeproxyMatch, edgeproxy))
 	for _, t := range r.errorCounts {
 		fmt.Fprintf(&b, "%s, %s: %d errors, the first: %s\n", t.Measure, t.Target, t.Errors, t.First)
 	}

@@ -29,6 +29,7 @@ const (
 	edgeproxyRoutes    = "edgeproxy-routes"    // for HTTPS, its service has 200 routes
 	edgeproxyLimit     = "edgeproxy-limit"     // as edgeproxy-routes, and the page has a rate limit
 	edgeproxyRetry     = "edgeproxy-retry"     // its service has --retry
+	edgeproxyStateless = "edgeproxy-stateless" // its service has --stateless
 	edgeproxyQueue     = "edgeproxy-queue"     // its service has --queue-timeout 1s
 	edgeproxyMatch     = "edgeproxy-match"     // its service has 16 rules of --match
 	edgeproxyBefore    = "edgeproxy-before"    // the binary of -before
@@ -95,7 +96,7 @@ func findTargets(ctx context.Context, cfg config, dir string) ([]*target, error)
 		t := &target{name: name, twins: make(map[layer]*target)}
 		var err error
 		switch name {
-		case edgeproxy, edgeproxyWebsite, edgeproxyRoutes, edgeproxyLimit, edgeproxyRetry, edgeproxyQueue, edgeproxyMatch:
+		case edgeproxy, edgeproxyWebsite, edgeproxyRoutes, edgeproxyLimit, edgeproxyRetry, edgeproxyStateless, edgeproxyQueue, edgeproxyMatch:
 			err = t.useEdgeproxy(ctx, cfg.edgeproxy, dir, "auto")
 		case edgeproxyGoroutine:
 			err = t.useEdgeproxy(ctx, cfg.edgeproxy, dir, "goroutine")
@@ -109,7 +110,7 @@ func findTargets(ctx context.Context, cfg config, dir string) ([]*target, error)
 			err = t.useCaddy(ctx)
 		case direct:
 		default:
-			others := []string{edgeproxyWebsite, edgeproxyRoutes, edgeproxyLimit, direct}
+			others := []string{edgeproxyWebsite, edgeproxyRoutes, edgeproxyLimit, edgeproxyStateless, edgeproxyMatch, direct}
 			err = fmt.Errorf("unknown target %q; there are %s", name, strings.Join(slices.Concat(defaultTargets, others), ", "))
 		}
 		if errors.Is(err, exec.ErrNotFound) && len(cfg.targets) == 0 {

@@ -115,7 +115,7 @@ func (t target) pops(s setup, at []*hosts.Host) (pops []hosts.POP) {
 	}
 	commands := []string{"service add web --mode tcp --http"}
 	if !t.affinity {
-		commands[0] += " --affinity-ttl 0"
+		commands[0] += " --affinity-ttl 0 --retry" // --stateless, in the words that a build of -before knows too
 	}
 	if t.regional {
 		commands[0] += " --regional-queues"
