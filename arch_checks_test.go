@@ -140,8 +140,9 @@ func TestArchitecturePageNamesFilesThatExist(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, m := range regexp.MustCompile("`([\\w/]+\\.go|\\w+/[\\w/]+)`").FindAllSubmatch(page, -1) {
-		if _, err := os.Stat(string(m[1])); err != nil {
+	inCodeOrDiagram := regexp.MustCompile("`([\\w/]+\\.go|\\w+/[\\w/]+)`|  (\\w+/[\\w/]+(?:\\.go)?)  ")
+	for _, m := range inCodeOrDiagram.FindAllStringSubmatch(string(page), -1) {
+		if _, err := os.Stat(m[1] + m[2]); err != nil {
 			t.Errorf("docs/internals/architecture.md is out of date: %v", err)
 		}
 	}
