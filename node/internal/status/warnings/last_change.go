@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/crdt/history"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
@@ -12,7 +13,8 @@ import (
 )
 
 // lastChange returns a clause about the last change that concerns an app's clients in the day before t, or "".
-func lastChange(v *view, app string, t time.Time) string {
+// It also returns the command that undoes the change, or "" if the history lacks its rows.
+func lastChange(v *view, app string, t time.Time) (clause, undo string) {
 	apps := append(dispatch.Senders(v.snap, app), app)
 	for _, way := range dispatch.Needed(v.snap, new(v.snap.Service(app))) {
 		apps = slices.Concat(apps, way.Regular(), []string{way.Target.App})
@@ -24,10 +26,13 @@ func lastChange(v *view, app string, t time.Time) string {
 	for _, c := range v.POP.Changes(t.Add(-24 * time.Hour)) {
 		// t is rounded down, and is one tick old. A restore has no rows.
 		if distance := t.Sub(time.UnixMilli(c.At)); distance > -2*time.Second && (len(c.Rows) == 0 || slices.ContainsFunc(c.Rows, matches)) {
-			return fmt.Sprintf(", %s after the change %s", max(distance, time.Second).Round(time.Second), c.ID)
+			if c.Complete && len(c.Rows) > 0 {
+				undo = "edgeproxy undo " + shellescape.Quote(c.ID)
+			}
+			return fmt.Sprintf(", %s after the change %s", max(distance, time.Second).Round(time.Second), c.ID), undo
 		}
 	}
-	return ""
+	return "", ""
 }
 
 // concerns reports whether a row is or was a service, a backend or a client rule of one of the apps.

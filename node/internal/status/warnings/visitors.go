@@ -21,19 +21,24 @@ const recentFailure = 10 * time.Second
 
 // failureWarning returns the warning about the sum of an app's failures at these POPs.
 func failureWarning(v *view, f failures.Failure, pops []string) api.Warning {
-	w := api.Warning{App: f.App, Subject: cmp.Or(f.App, "default listener"), Command: failureCommand(v, f), Extent: f.Extent}
-	began := ""
+	w := api.Warning{App: f.App, Subject: cmp.Or(f.App, "default listener"), Extent: f.Extent}
+	var began, undo string
 	if f.Since != 0 {
 		w.Since = time.Unix(int64(f.Since), 0).UTC()
-		began = "; it began at " + human.Time(w.Since) + lastChange(v, f.App, w.Since)
+		var change string
+		change, undo = lastChange(v, f.App, w.Since)
+		began = "; it began at " + human.Time(w.Since) + change
 	}
 	if last := time.Unix(int64(f.Last), 0); f.Last != 0 && v.now.Sub(last) > recentFailure {
 		began += "; the last failure was at " + human.Time(last)
 	}
-	w.Text = w.Subject + ": " + failureText(v, f, pops) + began
+	describe := func(f failures.Failure) (text, command string) {
+		return w.Subject + ": " + failureText(v, f, pops) + began, strings.TrimSpace(failureCommand(v, f) + "\n" + undo)
+	}
+	w.Text, w.Command = describe(f)
 	if where := hiddenPlace(v, f); where != "" {
 		f.Place, f.Where = "", where
-		w.PathlessText, w.PathlessCommand = w.Subject+": "+failureText(v, f, pops)+began, failureCommand(v, f)
+		w.PathlessText, w.PathlessCommand = describe(f)
 	}
 	return w
 }

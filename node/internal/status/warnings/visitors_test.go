@@ -28,6 +28,22 @@ func TestOneOutageIsOneSentence(t *testing.T) {
 	}
 }
 
+func TestUndoIsOfferedIfTheHistoryHasTheWholeChange(t *testing.T) {
+	rows := []history.Row{{Table: "services", Key: crdt.TextValue("web")}}
+	for name, change := range map[string]history.Change{"whole": {Rows: rows, Complete: true}, "in part": {Rows: rows}, "a restore": {Complete: true}} {
+		us, _ := twoPOPs()
+		change.ID, change.At = "eu:7", 1e12
+		us.changes = []history.Change{change}
+		us.failing = []failures.Failure{{App: "web", Since: 1e9, Place: "/cart", Where: "/cart"}}
+		w := us.list()[0]
+		for _, command := range []string{w.Command, w.PathlessCommand} {
+			if !strings.Contains(w.Text, "eu:7") || strings.HasSuffix(command, "\nedgeproxy undo eu:7") != (name == "whole") {
+				t.Errorf("%s: got %+v", name, w)
+			}
+		}
+	}
+}
+
 func TestWarningsOfASiteCountRequestsAndHaveAPathlessWording(t *testing.T) {
 	us, eu := twoPOPs()
 	us.findings.Sites = map[string]outcome.Verdict{"web": {Gone: []string{"/jane"}}}
