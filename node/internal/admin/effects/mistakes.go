@@ -173,16 +173,20 @@ func (c *comparison) findMixed(apps []string) {
 }
 
 // checkNewName warns if a new app lacks its service or its backends, and an app of a similar name has them.
+// A name is no mistake if a service has led to it before, or if its own service names the app with the backends.
 func (c *comparison) checkNewName(app string) {
 	existed := c.before.app(app).exists
 	now := c.after.app(app)
 	if _, reported := c.missing[app]; existed || reported || now.backends > 0 && (now.hasService || c.After.NamedBy[app] != "") {
 		return
 	}
+	if len(dispatch.Senders(c.Before, app)) > 0 || c.After.Service(app).SendTo != nil {
+		return
+	}
 	withoutDigits := func(s string) string { return strings.TrimRight(s, "0123456789-_") }
 	other := c.similarApp(app)
 	switch {
-	case other == "":
+	case other == "" || slices.Contains(dispatch.Senders(c.After, other), app):
 	case strings.EqualFold(strings.ReplaceAll(app, " ", ""), strings.ReplaceAll(other, " ", "")):
 		c.say(true, "the apps %q and %q differ only by case or spaces, and do not share a service or backends: is one name misspelt?", app, other)
 	case withoutDigits(other) != withoutDigits(app) && (now.backends == 0 || c.after.app(other).hasService):
