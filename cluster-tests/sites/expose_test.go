@@ -2,6 +2,8 @@ package sites
 
 import (
 	"encoding/json"
+	"errors"
+	"fmt"
 	"net/http"
 	"os"
 	"strings"
@@ -61,10 +63,11 @@ func TestExposeAtTwoPOPs(t *testing.T) {
 
 	us.Start(t)
 	expectExpose(t, us, us.Dir+host, 1, "do not mix", "route set "+app)
-	expectExpose(t, us, startEmptyApp(t)+host+" --no-wait", 0, "added backend "+app+"-us")
+	expectExpose(t, us, startEmptyApp(t)+host+" --no-wait --stateless", 0, "added backend "+app+"-us", "is now stateless")
+	harness.WaitForEqualRows(t, harness.WaitTimeout, m.POPs...)
 	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, app+"-us", "up")
 	before := eu.MustRun(t, "export")
-	harness.ExpectWords(t, before, "cache: true", "192.0.2.1")
+	harness.ExpectWords(t, before, "cache: true", "192.0.2.1", "affinity_ttl: 0", "retry: true")
 	expectExpose(t, eu, "http://"+addr+"/"+host, 0, "nothing is changed", "is served by eu and us")
 	expectExpose(t, eu, harness.FreeAddress(t)+host, 1, "on this machine", "backend set "+app+"-eu --addr")
 	expectExpose(t, eu, addr+host+",b.localhost", 1, "--add-host b.localhost")
@@ -87,6 +90,58 @@ func TestExposeAtTwoPOPs(t *testing.T) {
 	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, "site-us", "up")
 	harness.ExpectOutput(t, eu, "undo "+second.Change, "no listener would serve app site")
 	harness.ExpectOutput(t, eu, "undo "+second.Change+" --yes", "no listener serves app site")
+}
+
+// TestExposeStateless: the requests of one client reach both backends, and a failed GET is repeated.
+func TestExposeStateless(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	_, p, _ := planExposeMesh(t)
+	p.SetEnv("EDGEPROXY_BINDING_TTL_SECS", "600") // the default, which the harness turns off
+	p.Start(t)
+	startApp := func(id string) string {
+		return harness.StartWebApp(t, id, func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path == "/not-at-"+id {
+				w.WriteHeader(http.StatusInternalServerError)
+			}
+			w.Header().Set("Served-By", id)
+		})
+	}
+	listen := harness.FreeAddress(t)
+	client := http.Client{Transport: harness.NewVisitor(t, listen, false).Transport}
+	// awaitServers waits until twenty requests for a path are served by this number of backends, and none fails.
+	awaitServers := func(path string, want int) {
+		t.Helper()
+		p.WaitFor(t, func() error {
+			servers := map[string]bool{}
+			for range 20 {
+				response, err := client.Get("https://" + listen + path)
+				if err != nil {
+					return err
+				}
+				response.Body.Close()
+				if response.StatusCode != http.StatusOK {
+					return errors.New(response.Status)
+				}
+				servers[response.Header.Get("Served-By")] = true
+			}
+			if len(servers) != want {
+				return fmt.Errorf("served by %v, want %d backends", servers, want)
+			}
+			return nil
+		})
+	}
+	args := startApp("a") + " --listen " + listen
+	expectExpose(t, p, args+" --stateless", 0, "added service site")
+	p.MustRun(t, "backend", "add", "b", "--app", "site", "--pop", p.Node, "--addr", startApp("b"))
+	awaitServers("/", 2)
+	expectExpose(t, p, args+" --stateless", 0, "nothing is changed")
+	expectExpose(t, p, args, 0, "nothing is changed")
+
+	expectExpose(t, p, args+" --stateless=false", 0, "is no longer stateless")
+	awaitServers("/", 1)
+	expectExpose(t, p, args+" --stateless", 0, "is now stateless")
+	awaitServers("/", 2)
+	awaitServers("/not-at-b", 1)
 }
 
 // TestExposeAtTwoPOPsAtOnce: a deploy tool runs the command on all machines in parallel.
@@ -132,7 +187,7 @@ func TestExposeNamesWhatIsMissing(t *testing.T) {
 	if err := os.WriteFile(dir+"/index.php", nil, 0o644); err != nil {
 		t.Fatal(err)
 	}
-	expectExpose(t, p, dir+listen+" --host d.localhost", 1, "would not run index.php", "service add d-localhost", "--php unix:")
+	expectExpose(t, p, dir+listen+" --host d.localhost --stateless", 1, "would not run index.php", "service add d-localhost", " --stateless ", "--php unix:")
 	if err := os.WriteFile(dir+"/index.html", []byte("shop"), 0o644); err != nil {
 		t.Fatal(err)
 	}

@@ -53,7 +53,7 @@ func TestRetryAtEachKind(t *testing.T) {
 				}
 			}
 			m.Start(t)
-			s.open(back, c.service+" --retry --access-log --affinity-ttl 0", c.serve)
+			s.open(back, c.service+" --stateless --access-log", c.serve)
 			awaitResponse(t, front, "GET /stock", "served by near")
 
 			s.failButHome(c.fault)

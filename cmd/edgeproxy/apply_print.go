@@ -40,9 +40,13 @@ func describeRouteChange(v api.ChangedValue) []string {
 	return append([]string{"  routes:"}, indent("    ", httproute.Differences(before, after))...)
 }
 
-// websiteValues are the values that "website: true" stands for.
-var websiteValues = map[string]string{
-	"http": "1.1", "buffer": "true", "compress": "true", "early_data": "true", "reuse": "safe", "answer_timeout": "120s",
+// shortForms are the keys that stand for several values of a service.
+var shortForms = []struct {
+	key    string
+	values map[string]string
+}{
+	{"website", map[string]string{"http": "1.1", "buffer": "true", "compress": "true", "early_data": "true", "reuse": "safe", "answer_timeout": "120s"}},
+	{"stateless", map[string]string{"affinity_ttl": "0s", "retry": "true"}},
 }
 
 // impliedValues need no mention in a new backend.
@@ -61,8 +65,10 @@ func shortValues(d api.Difference) (all []api.ChangedValue) {
 	if d.Action != api.ActionAdd {
 		return all
 	}
-	if rest := withoutValues(all, websiteValues); len(all)-len(rest) == len(websiteValues) {
-		all = slices.Insert(rest, 0, api.ChangedValue{Key: "website", New: true})
+	for _, form := range slices.Backward(shortForms) {
+		if rest := withoutValues(all, form.values); len(all)-len(rest) == len(form.values) {
+			all = slices.Insert(rest, 0, api.ChangedValue{Key: form.key, New: true})
+		}
 	}
 	return withAddr(withoutValues(all, impliedValues))
 }

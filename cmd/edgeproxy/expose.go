@@ -22,6 +22,8 @@ type exposeCommand struct {
 	request expose.Request
 	timeout time.Duration
 	noWait  bool
+
+	stateless bool // the value of the flag; request has it only if it was given
 }
 
 // exposed is the output of expose --json.
@@ -29,7 +31,7 @@ type exposed struct {
 	URL      string   `json:"url"`
 	App      string   `json:"app"`
 	Backend  string   `json:"backend"`
-	Change   string   `json:"change,omitempty"`    // empty: nothing was written
+	Change   string   `json:"change,omitempty"`    // that has added the backend; empty: it existed
 	ServedBy []string `json:"served_by,omitempty"` // only if the site has responded
 	Missing  string   `json:"missing,omitempty"`   // why it has not
 }
@@ -54,15 +56,21 @@ If a site has that host, the command only adds the backend. So run it on each
 machine that has the app. If you repeat it, nothing changes. To take the site
 down, use "service remove APP --with-backends".
 
+By default, a client keeps its backend. With --stateless, the POPs choose one
+for each request, and repeat a failed or late GET at another one. This flag
+also changes a site that exists, for all its machines.
+
 It waits for the first response. If there is none, it names what is missing and
 exits with 1, and the site stays. On a machine that is not set up, it offers to
 begin a secured mesh.` + runningHelp,
 		Example: `  edgeproxy expose :3000 --host example.com
+  edgeproxy expose :3000 --host api.example.com --stateless
   edgeproxy expose /srv/shop --spa --host example.org,www.example.org
   edgeproxy expose :3000 --listen :8443`,
 		Args:              checkArgs("an ADDRESS or a DIRECTORY"),
 		ValidArgsFunction: completeFiles,
 		RunE: func(cmd *cobra.Command, args []string) error {
+			e.request.Stateless = ifGiven(cmd.Flags(), "stateless", &e.stateless)
 			if err := e.parse(args[0]); err != nil {
 				return usageError{wrappedError{withFlagName(err)}}
 			}
@@ -78,6 +86,7 @@ begin a secured mesh.` + runningHelp,
 	flags.StringArrayVar(&e.request.Listen, "listen", nil, "`addresses` of the site at every POP (default :443)")
 	flags.StringVar(&e.request.Cert, "cert", "", "`source` of a new site's certificate: acme or self-signed")
 	flags.BoolVar(&e.request.SPA, "spa", false, "for a directory: replace a missing page by /index.html")
+	flags.BoolVar(&e.stateless, "stateless", false, statelessUsage+": short for --affinity-ttl 0 --retry")
 	flags.DurationVar(&e.timeout, "timeout", time.Minute, "`time` to wait for the mesh, and for the first response")
 	flags.BoolVar(&e.noWait, "no-wait", false, "do not wait for the first response")
 	return cmd
@@ -120,9 +129,15 @@ func (e *exposeCommand) expose(cmd *cobra.Command, pop *api.Client) error {
 	}
 	result := exposed{URL: plan.URL(), App: plan.Site.App, Backend: plan.Backend}
 	e.say(indent("warning: ", plan.Warnings)...)
-	if plan.File == nil {
+	if plan.File != nil {
+		result.Change, err = e.write(cmd, pop, plan)
+	} else if !plan.ChangesSite() {
 		e.say("the site has this backend already; nothing is changed")
-	} else if result.Change, err = e.write(cmd, pop, plan); err != nil {
+	}
+	if err == nil && plan.ChangesSite() {
+		err = e.changeSite(cmd, pop, plan.Site.App)
+	}
+	if err != nil {
 		return err
 	}
 	if e.noWait {
@@ -173,7 +188,9 @@ func saysSiteIsOpen(note string) bool { return strings.Contains(note, " is now o
 // write applies the plan, and returns the ID of the change.
 func (e *exposeCommand) write(cmd *cobra.Command, pop *api.Client, plan *expose.Plan) (string, error) {
 	applied, err := pop.Apply(cmd.Context(), plan.File, api.ApplyOptions{})
-	if fe, ok := errors.AsType[*mesh.FieldError](err); ok {
+	if fe, ok := errors.AsType[*mesh.FieldError](err); ok && strings.Contains(fe.Message, "stateless: unknown YAML key") {
+		return "", fmt.Errorf("--stateless: %w\nnothing was written", errOlderPOP)
+	} else if ok {
 		return "", usagef("%s\nnothing was written", aboutFile.ReplaceAllString(fe.Message, ""))
 	} else if err != nil {
 		return "", err
@@ -184,11 +201,30 @@ func (e *exposeCommand) write(cmd *cobra.Command, pop *api.Client, plan *expose.
 		e.say("added service "+plan.Site.App, "its certificate is self-signed, so browsers warn of it")
 	}
 	e.say("added backend "+plan.Backend, around("to undo this change: edgeproxy undo ", applied.Change, ""))
-	notes := slices.DeleteFunc(applied.Notes, saysSiteIsOpen)
-	for _, line := range slices.Concat(indent("warning: ", applied.Warnings), indent("note: ", notes)) {
+	e.sayEffects(applied.Warnings, slices.DeleteFunc(applied.Notes, saysSiteIsOpen))
+	return applied.Change, e.cli.confirm(cmd, pop)
+}
+
+// changeSite gives --stateless to a site that exists.
+func (e *exposeCommand) changeSite(cmd *cobra.Command, pop *api.Client, app string) error {
+	site, err := pop.SetService(cmd.Context(), app, api.ServicePatch{Stateless: e.request.Stateless})
+	if err != nil {
+		return withFlagName(err)
+	}
+	state := "is now stateless"
+	if !e.stateless {
+		state = "is no longer stateless"
+	}
+	e.say("service "+app+" "+state, `that is a change of its own; to undo it, see "edgeproxy history"`)
+	e.sayEffects(site.Warnings, site.Notes)
+	return e.cli.confirm(cmd, pop)
+}
+
+// sayEffects prints the warnings and notes of a change.
+func (e *exposeCommand) sayEffects(warnings, notes []string) {
+	for _, line := range slices.Concat(indent("warning: ", warnings), indent("note: ", notes)) {
 		e.say(inlineCommand.ReplaceAllString(aboutFile.ReplaceAllString(line, ""), ":\n  $1\n"))
 	}
-	return applied.Change, e.cli.confirm(cmd, pop)
 }
 
 // await repeats check until it returns nil, and prints each new reason. After the timeout it returns the last error.

@@ -237,8 +237,12 @@ func (p *Plan) checkStartPage() error {
 }
 
 func (p *Plan) addSiteCommand() string {
-	return fmt.Sprintf("service add %s --website --host %s --cert %s --listen %s", p.Site.App,
+	command := fmt.Sprintf("service add %s --website --host %s --cert %s --listen %s", p.Site.App,
 		shellescape.Quote(strings.Join(p.Site.SNI, ",")), p.Site.Cert, shellescape.Quote(strings.Join(p.Site.Listen, ",")))
+	if p.request.isStateless() {
+		command += " --stateless"
+	}
+	return command
 }
 
 func (p *Plan) addCommand(app string) string {
@@ -264,9 +268,26 @@ func (p *Plan) file(spa bool) ([]byte, error) {
 	}
 	file := object{"backends": object{p.Backend: backend}}
 	if s := p.Site; p.IsNew {
-		file["services"] = object{s.App: object{"website": true, "host": s.SNI, "cert": s.Cert, "listen": s.Listen}}
+		site := object{"website": true, "host": s.SNI, "cert": s.Cert, "listen": s.Listen}
+		if p.request.isStateless() {
+			site["stateless"] = true
+		}
+		file["services"] = object{s.App: site}
 	}
 	return json.Marshal(file)
+}
+
+// ChangesSite reports whether the site exists, and differs from the request's Stateless. File cannot carry that change,
+// because apply would reset the site's other options.
+func (p *Plan) ChangesSite() bool {
+	ttl := p.Site.AffinityTTL
+	switch {
+	case p.IsNew || p.request.Stateless == nil:
+		return false
+	case p.request.isStateless():
+		return !p.Site.Retry || ttl == nil || *ttl != 0
+	}
+	return p.Site.Retry || ttl != nil
 }
 
 // URL returns where clients reach the site. Without a host name it has an address of the POP.

@@ -33,6 +33,7 @@ type Request struct {
 	Cert          string
 	Addr, Files   string // one of them is set
 	SPA           bool
+	Stateless     *bool // nil: an existing site stays as it is
 
 	lacksIndex, isPHP bool   // from InspectDirectory
 	ipv6Addr          string // from InspectPort
@@ -105,6 +106,8 @@ func (r Request) cert() string {
 	}
 	return cmp.Or(r.Cert, mesh.SourceACME)
 }
+
+func (r Request) isStateless() bool { return r.Stateless != nil && *r.Stateless }
 
 func isLocalhost(host string) bool { return strings.HasSuffix("."+host, ".localhost") }
 

@@ -189,6 +189,7 @@ func (f *File) checkThousands(label string, key, value *yaml.Node) {
 func (s *section) set(e *entry, key, value *yaml.Node) error {
 	name := withUnderscores(key.Value)
 	c := s.setting(name)
+	shortForm := slices.IndexFunc(shortForms, func(form setting) bool { return form.Name == name })
 	text, err := yamldoc.List(value)
 	switch {
 	case err != nil:
@@ -206,8 +207,8 @@ func (s *section) set(e *entry, key, value *yaml.Node) error {
 			return err
 		}
 		return cmp.Or(e.set(s.setting("ip"), host, key.Line), e.set(s.setting("port"), port, key.Line))
-	case s == serviceSection && key.Value == website.Name:
-		c = &website
+	case s == serviceSection && shortForm >= 0:
+		c = &shortForms[shortForm]
 	case s == backendSection && name == "pop" && len(value.Content) > 1: // addForEachPOP checks each name
 		e.values[name], e.lines[name] = text, key.Line
 		return nil
@@ -301,7 +302,9 @@ func (s *section) keys() (list []string) {
 	if s == backendSection {
 		list = append(list, "addr")
 	} else if s == serviceSection {
-		list = append(list, website.Name)
+		for _, form := range shortForms {
+			list = append(list, form.Name)
+		}
 	}
 	for _, c := range s.settings {
 		list = append(list, c.flagKey())

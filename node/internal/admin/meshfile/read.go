@@ -129,7 +129,7 @@ func (s *section) unset() values { return maps.Clone(s.unsetValues) }
 func (s *section) defaults(given values, byApp map[string]mesh.Service) values {
 	switch s {
 	case serviceSection:
-		implied := schema.Given(services.WithDefaults(servicePatch(given), mesh.Service{}))
+		implied := schema.Given(services.WithDefaults(servicePatch(given), mesh.Service{}, false)) // deriveRouted handles routes
 		maps.DeleteFunc(implied, func(key string, _ any) bool { return given[key] != nil })
 		for key, value := range implied {
 			implied[key] = s.setting(key).normal(value)
@@ -152,8 +152,10 @@ func servicePatch(v values) (patch api.ServicePatch) {
 			typed[c.Key()] = c.shown(value)
 		}
 	}
-	if v[website.Name] != nil {
-		typed[website.Name] = true
+	for _, form := range shortForms {
+		if v[form.Name] != nil {
+			typed[form.Name] = true
+		}
 	}
 	schema.Fill(&patch, typed)
 	return patch

@@ -27,7 +27,7 @@ import (
 type section struct {
 	table       sqlite.Table
 	settings    []setting
-	exportOrder []setting           // website, and then the settings
+	exportOrder []setting           // the short forms, and then the settings
 	byName      map[string]*setting // by key, and by the names of the column and the flag
 	unsetValues values              // see unset
 
@@ -45,8 +45,14 @@ var (
 	sections = []*section{serviceSection, backendSection, ruleSection, recordSection}
 )
 
-// website is a key of services that stands for several options, and is not stored.
-var website = setting{Name: "website", Field: mesh.Tables.Get(sqlite.Services.Name).Option("buffer").Field, sparse: true}
+// shortForms are the keys of services that stand for several options, and are not stored. services.WithDefaults expands them.
+var shortForms = []setting{newShortForm("website"), newShortForm(statelessKey)}
+
+const statelessKey = "stateless"
+
+func newShortForm(name string) setting {
+	return setting{Name: name, Field: mesh.Tables.Get(sqlite.Services.Name).Option("buffer").Field, sparse: true} // any switch
+}
 
 // disabledKey is the opposite of the column healthy.
 const disabledKey = "disabled"
@@ -73,7 +79,7 @@ func newSection(table sqlite.Table, identify func(values) (string, error), witho
 			s.unsetValues[c.Key()] = value
 		}
 	}
-	s.exportOrder = slices.Concat([]setting{website}, s.settings)
+	s.exportOrder = slices.Concat(shortForms, s.settings)
 	return s
 }
 

@@ -18,7 +18,7 @@ func ExportShort(db Rows, regions Regions) ([]byte, error) {
 	}
 	targets := targetsOf(byName(all[serviceSection]))
 	all[serviceSection] = slices.DeleteFunc(all[serviceSection], func(e *entry) bool {
-		e.values = withWebsite(e.values)
+		e.values = withShortForms(e.values)
 		if !targets[e.name] || e.values["routed"] == nil || !needsRouted(e.values) {
 			return false
 		}
@@ -29,16 +29,32 @@ func ExportShort(db Rows, regions Regions) ([]byte, error) {
 	return all.text(db, true)
 }
 
-// withWebsite returns the fewest keys that mean the same as those given. It uses website if that needs no key to undo a part.
-func withWebsite(given values) values {
-	meaning := func(v values) values { return serviceSection.allKeys(serviceSection.filled(v)) }
+// withShortForms returns the fewest keys that mean the same as those given. It uses a short form if that saves a key,
+// and needs none to undo a part. So a TTL of 0 alone does not become stateless, which also says that a GET may run twice.
+func withShortForms(given values) values {
 	wanted := meaning(given)
-	if trial := given.withDefaults(values{website.Name: on}); maps.Equal(meaning(trial), wanted) {
-		given = trial
+	given = withoutImplied(given, wanted)
+	for _, form := range shortForms {
+		trial := given.withDefaults(values{form.Name: on})
+		if !maps.Equal(meaning(trial), wanted) {
+			continue
+		}
+		if trial = withoutImplied(trial, wanted); len(trial) < len(given) {
+			given = trial
+		}
 	}
+	return given
+}
+
+// meaning returns the value of each setting of a service with the given keys.
+func meaning(given values) values { return serviceSection.allKeys(serviceSection.filled(given)) }
+
+// withoutImplied returns the given keys without those that follow from the others. wanted is their meaning.
+func withoutImplied(given, wanted values) values {
 	for _, key := range slices.Sorted(maps.Keys(given)) {
 		trial := maps.Clone(given)
-		if delete(trial, key); maps.Equal(meaning(trial), wanted) {
+		delete(trial, key)
+		if maps.Equal(meaning(trial), wanted) {
 			given = trial
 		}
 	}

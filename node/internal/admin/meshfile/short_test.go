@@ -46,8 +46,9 @@ func drawFile(t *rapid.T) string {
 	text.WriteString("services:\n")
 	entry("web", "website: true|http: h2c|website: true; http: h2c", "host: [a.test, '*.b.test']|cert: self-signed|mode: tcp",
 		"|listen: [':81', '[::1]:82']|listen: null", "|buffer: false|reuse: never|answer_timeout: 0|keep_alive: 90s|affinity_ttl: 0",
-		"|to: [web=95, api=5]|hard: 4|soft: 9", "routes: {/a: {to: api}, /b: {to: docs}}|")
-	entry("api", "|routed: true|private: true|listen: ':83'|routed: true; website: true", "|compress: false|hard: 5|idle_timeout: 1d")
+		"|stateless: true|retry: true", "|to: [web=95, api=5]|hard: 4|soft: 9", "routes: {/a: {to: api}, /b: {to: docs}}|")
+	entry("api", "|routed: true|private: true|listen: ':83'|routed: true; website: true", "|compress: false|hard: 5|idle_timeout: 1d",
+		"|stateless: true|affinity_ttl: 0|stateless: true; retry: false|stateless: true; affinity_ttl: null")
 	text.WriteString("backends:\n")
 	for _, name := range rapid.SliceOfDistinct(rapid.SampledFrom([]string{"api", "api-eu", "api-us", "api-x-eu", "api-eu-us"}), rapid.ID).Draw(t, "ids") {
 		pop := map[bool]string{true: "us", false: "eu"}[strings.HasSuffix(name, "us")]

@@ -47,8 +47,12 @@ func (f *File) deriveRouted(current []*entry, prune bool) {
 	}
 	targets := targetsOf(after)
 	for _, e := range f.entries[serviceSection] {
-		if e.isTarget = targets[e.name]; e.isTarget && needsRouted(e.values) {
+		e.isTarget = targets[e.name]
+		if e.isTarget && needsRouted(e.values) {
 			e.values = e.values.withDefaults(values{"routed": on})
+		}
+		if e.isTarget && e.values[statelessKey] != nil { // it reads HTTP even without the option routed
+			e.values = e.values.withDefaults(values{"retry": on})
 		}
 	}
 }

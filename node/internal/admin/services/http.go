@@ -9,10 +9,17 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 )
 
-// WithDefaults returns the patch with what --website, --http and --cert self-signed imply. old is the service before it.
+// WithDefaults returns the patch with what --website, --stateless, --http and --cert self-signed imply. old is the
+// service before it. hasRoute is true if a route of another service leads to it.
+func WithDefaults(set api.ServicePatch, old mesh.Service, hasRoute bool) api.ServicePatch {
+	set = withListener(expandWebsite(set, old), old)
+	readsHTTP := httpAfter(set, old) != "" || hasRoute || *cmp.Or(set.Routed, &old.Routed)
+	return expandStateless(set, readsHTTP)
+}
+
+// withListener returns the patch with the names, mode and addresses that --http and --cert self-signed imply.
 // A service that listens already keeps its addresses, and its mode unless it gets its first names.
-func WithDefaults(set api.ServicePatch, old mesh.Service) api.ServicePatch {
-	set = expandWebsite(set, old)
+func withListener(set api.ServicePatch, old mesh.Service) api.ServicePatch {
 	if isCert(set, mesh.SourceSelfSigned) && set.SNI == nil && len(old.SNI) == 0 {
 		set.SNI = new("*")
 	}
@@ -63,6 +70,25 @@ func expandWebsite(set api.ServicePatch, old mesh.Service) api.ServicePatch {
 	return set
 }
 
+// expandStateless returns the patch with the options that --stateless stands for.
+func expandStateless(set api.ServicePatch, readsHTTP bool) api.ServicePatch {
+	switch {
+	case set.Stateless == nil:
+	case *set.Stateless:
+		set.AffinityTTL = cmp.Or(set.AffinityTTL, new(int64(0)))
+		if readsHTTP {
+			set.Retry = cmp.Or(set.Retry, new(true))
+		}
+	default:
+		set.AffinityTTL = cmp.Or(set.AffinityTTL, new(int64(-1)))
+		if set.Retry == nil {
+			set.Unset += ",retry" // a target inherits it again
+		}
+	}
+	set.Stateless = nil
+	return set
+}
+
 func isCert(set api.ServicePatch, source string) bool {
 	return set.Cert != nil && strings.EqualFold(strings.TrimSpace(*set.Cert), source)
 }
@@ -94,7 +120,7 @@ func withCanonicalKey(set api.ServicePatch) (api.ServicePatch, error) {
 
 // errNoHost replaces the error about empty names if a patch turns HTTP on.
 var errNoHost = &mesh.FieldError{Field: "host", Message: `is missing: name the site, such as www.example.com, or give "*" for every name; ` +
-	"to try HTTPS without a domain, use --cert self-signed; to turn TLS off and serve plain HTTP, add --mode tcp"}
+	"to try HTTPS without a domain, use --cert self-signed; for plain HTTP without TLS, give no --host, but --mode tcp and --listen"}
 
 // checkHTTP returns an error if the options for HTTP do not fit the service s, which has the patch applied.
 func checkHTTP(s *mesh.Service, set api.ServicePatch) error {

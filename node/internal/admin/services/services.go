@@ -132,13 +132,14 @@ func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, res
 		if set.SNI, err = namesAfter(row, app, set); err != nil {
 			return err
 		}
-		if set, err = withCanonicalKey(WithDefaults(set, old)); err != nil {
+		hasRoute := len(dispatch.RoutedFrom(s.Router.Snapshot(), app)) > 0
+		if set, err = withCanonicalKey(WithDefaults(set, old, hasRoute)); err != nil {
 			return err
 		}
 		columns := set.Columns()
 		service, rowErr := mesh.ParseService(sqlite.Services.Changed(row, app, columns))
 		service.HTTP, service.AffinityKey = httpAfter(set, old), *cmp.Or(set.AffinityKey, &old.AffinityKey)
-		service.Routed = *cmp.Or(set.Routed, &old.Routed) || len(dispatch.RoutedFrom(s.Router.Snapshot(), app)) > 0
+		service.Routed = *cmp.Or(set.Routed, &old.Routed) || hasRoute
 		service.Cache, service.EarlyHints = *cmp.Or(set.Cache, &old.Cache), *cmp.Or(set.EarlyHints, &old.EarlyHints)
 		service.ReplayFrom = *cmp.Or(set.ReplayFrom, &old.ReplayFrom)
 		if set.Match == nil {

@@ -43,7 +43,7 @@ func UnlearnedKeys(snap *mesh.Snapshot, app string, set api.ServicePatch) []stri
 	s := snap.Service(app)
 	source, _ := mesh.ParseKeySource(s.AffinityKey) // package mesh has checked it
 	mayBeAssigned := source.Kind == mesh.KeyHeader || source.Kind == mesh.KeyCookie
-	if !mayBeAssigned || !hasNoTTL(&s) || set.AffinityKey == nil && set.AffinityTTL == nil {
+	if !mayBeAssigned || !hasNoTTL(&s) || set.AffinityKey == nil && set.AffinityTTL == nil && !setsStateless(set) {
 		return nil
 	}
 	return []string{fmt.Sprintf("with an affinity TTL of 0, the POPs cannot learn a key that the app assigns, so its client may reach another backend; "+
@@ -52,7 +52,8 @@ func UnlearnedKeys(snap *mesh.Snapshot, app string, set api.ServicePatch) []stri
 
 // IgnoredAffinity returns a note if a change sets an affinity TTL or key that does not apply at the listener.
 func (d DefaultListener) IgnoredAffinity(snap *mesh.Snapshot, app string, set api.ServicePatch) []string {
-	setsTTL, setsKey := set.AffinityTTL != nil && *set.AffinityTTL >= 0, set.AffinityKey != nil && snap.Service(app).AffinityKey != ""
+	setsTTL := set.AffinityTTL != nil && *set.AffinityTTL >= 0 || set.AffinityTTL == nil && setsStateless(set)
+	setsKey := set.AffinityKey != nil && snap.Service(app).AffinityKey != ""
 	subject := "--affinity-ttl has"
 	switch {
 	case !setsTTL && !setsKey || d.App == app || !d.Serves(snap, app):

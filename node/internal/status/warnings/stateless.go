@@ -1,0 +1,48 @@
+package warnings
+
+import (
+	"fmt"
+
+	"al.essio.dev/pkg/shellescape"
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
+)
+
+func setsStateless(set api.ServicePatch) bool { return set.Stateless != nil && *set.Stateless }
+
+// StatelessConflicts returns a warning if a change with --stateless leaves a service with sticky sessions, or if one with
+// --stateless=false leaves it with the --retry of a site.
+func StatelessConflicts(snap *mesh.Snapshot, app string, set api.ServicePatch) []string {
+	if set.Stateless == nil {
+		return nil
+	}
+	s, command := snap.Service(app), "edgeproxy service set "+shellescape.Quote(app)
+	hasCookie := s.AffinityCookie
+	for _, site := range dispatch.RoutedFrom(snap, app) {
+		options := dispatch.Options(new(snap.Service(site)), &s)
+		if !*set.Stateless && set.Retry == nil && options.Retry {
+			return []string{fmt.Sprintf("service %s still inherits --retry from %s; to turn it off: %s --retry=false", app, site, command)}
+		}
+		hasCookie = hasCookie || options.AffinityCookie
+	}
+	if !*set.Stateless || !hasCookie && s.AffinityKey == "" {
+		return nil
+	}
+	if hasCookie {
+		command += " --affinity-cookie=false"
+	}
+	if s.AffinityKey != "" {
+		command += " --affinity-key none"
+	}
+	return []string{fmt.Sprintf("service %s still has sticky sessions, because --stateless removes no affinity cookie or key; "+
+		"if the app needs none: %s", app, command)}
+}
+
+// StatelessWithoutHTTP returns a note if a change with --stateless could not set --retry.
+func StatelessWithoutHTTP(snap *mesh.Snapshot, app string, set api.ServicePatch) []string {
+	if !setsStateless(set) || set.Retry != nil || snap.Service(app).Retry {
+		return nil
+	}
+	return []string{fmt.Sprintf("service %s does not read HTTP, so --stateless sets no --retry; give it again if you add --http or a route to the app", app)}
+}
