@@ -26,6 +26,9 @@ var madeByMesh = regexp.MustCompile(`^` + secretPrefix + `[a-z2-7]{26,}$`)
 // token of the settings and the run token permit all, a token of the mesh what its role permits. If the
 // settings have no token, a request without a token of the mesh has RoleRead. It rejects the others with
 // status 401 or 403.
+//
+// Such a POP ignores a token that does not look like one of the mesh. A monitor may send the api_token of
+// other POPs, and a refusal would protect nothing, because the same request passes without the header.
 func (s *Server) authorize(endpoints []endpoint) http.Handler {
 	routes, roles := http.NewServeMux(), map[string]string{}
 	for _, e := range endpoints {

@@ -144,7 +144,10 @@ func TestWithoutTokenOnlyReadRoutesPass(t *testing.T) {
 		if e.role == api.RoleRead && method == http.MethodGet {
 			anonymous = http.StatusOK
 		}
-		for token, want := range map[string]int{"": anonymous, "of-an-earlier-run": anonymous, "run": http.StatusAccepted} {
+		for token, want := range map[string]int{
+			"": anonymous, "of-an-earlier-run": anonymous, secretPrefix + "cut": anonymous, "run": http.StatusAccepted,
+			secretPrefix + strings.Repeat("a", 26): http.StatusUnauthorized, // of another mesh
+		} {
 			w, r := httptest.NewRecorder(), httptest.NewRequest(method, path, nil)
 			r.Header.Set("Authorization", "Bearer "+token)
 			handler.ServeHTTP(w, r)
