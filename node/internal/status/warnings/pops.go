@@ -54,6 +54,7 @@ var popKinds = []kind{
 	{id: "settings-rejected", severity: risk, command: "sudo edgeproxy check", local: true, polled: true, find: rejectedSettings},
 	{id: "restart-needed", severity: risk, local: true, polled: true, find: waitingSettings},
 	{id: "pop-too-old", severity: risk, command: "edgeproxy pop list", find: oldPOPs},
+	{id: "pop-too-old", severity: advice, command: "edgeproxy pop list", local: true, polled: true, find: keptAwake},
 	{id: "clock", severity: risk, command: "timedatectl", local: true, polled: true, find: wrongClock},
 	{id: "changes-in-quarantine", severity: risk, command: "edgeproxy records quarantine list", local: true, polled: true, find: longQuarantine},
 	{id: "log-lines-dropped", severity: risk, local: true, polled: true, find: droppedLogLines},
