@@ -53,6 +53,16 @@ func TestStuckInApply(t *testing.T) {
 	})
 }
 
+// The clean-up of startWith fails the test if Run returns an error.
+func TestAStopBetweenTwoDataLayersIsOrderly(t *testing.T) {
+	never := readiness.WatchdogLimits{Interval: time.Hour, StuckAfter: 1, StopTimeout: time.Minute}
+	old := startWith(t, never).db.Current()
+	old.Abandon(time.Minute)
+	if err := old.Store.Close(); err != nil { // Abandon does not wait for that
+		t.Fatal(err)
+	}
+}
+
 func TestLockTimeoutIsAStepOfALoopThatWaits(t *testing.T) {
 	needs.Slow(t)
 	parallelInRealTime(t)

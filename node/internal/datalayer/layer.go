@@ -87,10 +87,11 @@ func (l *Layer) Abandon(within time.Duration) {
 	go l.Store.Close() // may block forever
 }
 
-// Close closes the database and the replication.
+// Close closes the database and the replication. An abandoned layer records no clean shutdown, because its
+// database is closed already.
 func (l *Layer) Close() error {
 	var errs []error
-	if l.Replication != nil {
+	if l.Replication != nil && !l.Replaced() {
 		errs = append(errs, l.Replication.Close())
 	}
 	return errors.Join(append(errs, l.Store.Close())...)

@@ -80,19 +80,31 @@ func NewWatchdog(limits WatchdogLimits, pop WatchedPOP, log zerolog.Logger) *Wat
 // Stuck returns the names of the loops that are stuck, or "". It is safe for concurrent use.
 func (w *Watchdog) Stuck() string { return *w.stuck.Load() }
 
-// Run checks the loops until ctx ends.
+// Run checks the loops until ctx ends. It then waits for a replacement that is under way, unless that hangs.
 func (w *Watchdog) Run(ctx context.Context) {
 	ticker := loops.NewTicker(w.limits.Interval)
 	defer ticker.Stop()
 	for {
 		select {
 		case <-ctx.Done():
+			w.awaitReplacement()
 			return
 		case err := <-w.replacing:
 			w.onReplaced(err)
 		case <-ticker.C:
 			w.check(ctx)
 		}
+	}
+}
+
+// awaitReplacement keeps a replacement from closing or opening the database while the POP closes it.
+func (w *Watchdog) awaitReplacement() {
+	if w.replacing == nil {
+		return
+	}
+	select {
+	case <-w.replacing: // an error is expected, because its context has ended
+	case <-time.After(2 * w.limits.StopTimeout): // the old data layer can take half of that
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 // stuckPOP has a data layer that is stuck and cannot be replaced.
 type stuckPOP struct {
 	writeTime           time.Duration
+	replaceTime         time.Duration
 	accept              uint64 // odd: it is stuck too
 	notified, replacing atomic.Bool
 }
@@ -31,6 +32,7 @@ func (p *stuckPOP) Loops() []*loops.ProgressWatch {
 }
 
 func (p *stuckPOP) Replace(context.Context) error {
+	time.Sleep(p.replaceTime)
 	p.replacing.Store(true)
 	return errors.New("the database is locked")
 }
@@ -55,6 +57,21 @@ func TestOnlyAHungDiskPreventsARestart(t *testing.T) {
 				t.Errorf("%s: notified is %v, and replacing %v", name, notified, replacing)
 			}
 			time.Sleep(c.pop.writeTime)
+		})
+	}
+}
+
+func TestRunWaitsForAReplacementUnlessThatHangs(t *testing.T) {
+	for replaceTime, wantsEnded := range map[time.Duration]bool{5 * time.Second: true, time.Hour: false} {
+		synctest.Test(t, func(t *testing.T) {
+			pop := &stuckPOP{replaceTime: replaceTime}
+			ctx, cancel := context.WithTimeout(t.Context(), 24*time.Second) // the replacement begins after 20 s
+			defer cancel()
+			readiness.NewWatchdog(readiness.DefaultWatchdogLimits, pop, zerolog.Nop()).Run(ctx)
+			if hasEnded := pop.replacing.Load(); hasEnded != wantsEnded {
+				t.Errorf("a replacement that takes %v has ended: %v", replaceTime, hasEnded)
+			}
+			time.Sleep(replaceTime)
 		})
 	}
 }
