@@ -48,7 +48,13 @@ func (w Way) Replays(snap *mesh.Snapshot) (all []Way) {
 func ReplayBlock(snap *mesh.Snapshot, router, app string) Block {
 	switch target := snap.Service(app); {
 	case snap.Closed[app] != "":
-		return Block{fmt.Sprintf("app %s is closed: %s", app, snap.Closed[app]), "the target of a replay does not need --private"}
+		block := Block{Cause: fmt.Sprintf("app %s is closed: %s", app, snap.Closed[app])}
+		if target.Private && target.ReplayFrom == router { // any other app may need it
+			block.Remedy = "the target of a replay does not need --private"
+		}
+		return block
+	case target.ReplayFrom != router && target.Mode == "" && !snap.Backends.HasApp(app):
+		return Block{Cause: fmt.Sprintf("there is no app %q", app)}
 	case target.ReplayFrom != router:
 		return Block{Cause: fmt.Sprintf("app %s lacks --replay-from %s", app, router)}
 	case len(target.Routes) > 0:

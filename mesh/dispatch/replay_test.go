@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 )
 
@@ -29,6 +30,23 @@ func TestWaysOfReplays(t *testing.T) {
 		}
 		if strings.Join(got, ", ") != want {
 			t.Errorf("with %s: %q, want %q", options, got, want)
+		}
+	}
+}
+
+func TestWhyAReplayIsBlocked(t *testing.T) {
+	snap := snapshotOf(t, "t/restrict_replay_from=web u/restrict_replay_from=web u/restrict_private=1 db/restrict_private=1")
+	snap.Backends = snap.Backends.With(map[string]*mesh.Backend{"plain-1": {ID: "plain-1", App: "plain"}})
+	for app, want := range map[string]string{
+		"t":     "",
+		"tcp":   "app tcp lacks --replay-from web",
+		"plain": "app plain lacks --replay-from web",
+		"typo":  `there is no app "typo"`,
+		"u":     "app u is closed: the app is private; the target of a replay does not need --private",
+		"db":    "app db is closed: the app is private",
+	} {
+		if got := dispatch.ReplayBlock(snap, "web", app).String(); got != want {
+			t.Errorf("%s: got %q, want %q", app, got, want)
 		}
 	}
 }

@@ -105,7 +105,9 @@ func (c *comparison) compareListeners(app string) {
 		}
 	}
 	isNew := was.backends == 0 || !c.before.pop.Listener.Omits(c.Before, app)
-	if isNew && !c.NamesPlaces && c.after.app(app).backends > 0 && c.after.pop.Listener.Omits(c.After, app) {
+	if c.losesReplays(app) { // --default would publish it
+		c.noteLostReplays(app)
+	} else if isNew && !c.NamesPlaces && c.after.app(app).backends > 0 && c.after.pop.Listener.Omits(c.After, app) {
 		remedy := "the default listener needs --default, or default_apps in a file"
 		if app == "" { // it can have no service
 			remedy = `give its backends an app, or write default_apps: [""] in a file`

@@ -3,6 +3,8 @@ package effects
 import (
 	"slices"
 
+	"al.essio.dev/pkg/shellescape"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/warnings"
 )
@@ -32,4 +34,23 @@ func (c *comparison) compareTargets(app string) {
 			c.say(false, "%s", warnings.LimitAdvice(c.After, name, id))
 		}
 	}
+}
+
+// losesReplays reports whether an app keeps backends, but loses its --replay-from or becomes private.
+func (c *comparison) losesReplays(app string) bool {
+	isTarget := func(s mesh.Service) bool { return s.ReplayFrom != "" && !s.Private }
+	return isTarget(c.Before.Service(app)) && !isTarget(c.After.Service(app)) && c.after.app(app).backends > 0
+}
+
+// noteLostReplays adds a note with the command that makes an app the target of its router again.
+func (c *comparison) noteLostReplays(app string) {
+	router, now := c.Before.Service(app).ReplayFrom, c.After.Service(app)
+	command := "edgeproxy service set " + shellescape.Quote(app)
+	if now.ReplayFrom != router {
+		command += " --replay-from " + shellescape.Quote(router)
+	}
+	if now.Private {
+		command += " --private=false"
+	}
+	c.say(false, "app %s no longer gets the replays of %s; to restore them: %s", app, router, command)
 }

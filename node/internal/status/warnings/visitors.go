@@ -11,6 +11,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/failures"
 	"github.com/edgeproxy/edgeproxy/proxy/outcome"
 )
@@ -77,7 +78,7 @@ func failureText(v *view, f failures.Failure, pops []string) string {
 
 func failureCommand(v *view, f failures.Failure) string {
 	app, filter := shellescape.Quote(f.App), cmp.Or(refusalFilters[f.Reason], "--failed")
-	command := cmp.Or(failureCommands[f.Reason], "edgeproxy probe "+app)
+	command := cmp.Or(failureCommands[f.Reason], probeCommand(v.snap, f.App))
 	if f.App == "" {
 		return cmp.Or(failureCommands[f.Reason], "edgeproxy backend list")
 	} else if f.Reason == outcome.ByPOP {
@@ -98,6 +99,14 @@ func failureCommand(v *view, f failures.Failure) string {
 		command += "\n" + acceptCommand(f.App)
 	}
 	return command
+}
+
+// probeCommand returns the command that tries an app. A probe cannot cause a replay, so it reaches no target of one.
+func probeCommand(snap *mesh.Snapshot, app string) string {
+	if s := snap.Service(cmp.Or(snap.NamedBy[app], app)); dispatch.GetsOnlyReplays(snap, &s) {
+		return "edgeproxy backend list"
+	}
+	return "edgeproxy probe " + shellescape.Quote(app)
 }
 
 func acceptCommand(app string) string {

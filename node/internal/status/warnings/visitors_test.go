@@ -60,6 +60,20 @@ func TestWarningsOfASiteCountRequestsAndHaveAPathlessWording(t *testing.T) {
 	}
 }
 
+func TestNoProbeIsSuggestedForAnAppThatGetsOnlyReplays(t *testing.T) {
+	for app, wantsProbe := range map[string]bool{"router": true, "listens": true, "tenants": false, "spare": false} {
+		us, _ := twoPOPs()
+		us.addService("router", ":80", "http", "1.1", "replay", "1")
+		us.addService("listens", ":81", "restrict_replay_from", "router")
+		us.addService("tenants", "", "restrict_replay_from", "router", "fallback", "spare")
+		v := &view{snap: mesh.NewSnapshot(mesh.POP{}, us.rows, nil)}
+		command := failureCommand(v, failures.Failure{App: app, Reason: outcome.ByApp, Status: 500})
+		if strings.Contains(command, "edgeproxy probe") != wantsProbe {
+			t.Errorf("%s: %q", app, command)
+		}
+	}
+}
+
 func TestOnlyAChangeOfTheAppIsCited(t *testing.T) {
 	us, _ := twoPOPs()
 	us.addService("web", ":80", "send_to", "blue")
