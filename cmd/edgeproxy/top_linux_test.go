@@ -7,11 +7,13 @@ import (
 	"net/http/httptest"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
+	"unicode/utf8"
 
 	"golang.org/x/sys/unix"
 )
@@ -175,6 +177,20 @@ func TestTopOnATerminal(t *testing.T) {
 			end(term)
 			term.ended()
 		})
+	}
+}
+
+func TestTopOnceFitsTheTerminal(t *testing.T) {
+	l := busy(1, 1)
+	l.Backends[0].Why = "start failed (exit status 5): Failed to start model.service: Unit model.service not found."
+	srv := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _ = (&cli{stdout: w}).printJSONLine(l) }))
+	defer srv.Close()
+	term := onTerminal(t, 80, 24, "top", "--once", "--api", srv.Listener.Addr().String())
+	term.shows("start failed")
+	for line := range strings.SplitSeq(term.text(), "\r\n") {
+		if text := regexp.MustCompile("\x1b\\[[0-9]+m").ReplaceAllString(line, ""); utf8.RuneCountInString(text) > 80 {
+			t.Errorf("the line is too long: %s", text)
+		}
 	}
 }
 
