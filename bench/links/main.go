@@ -23,14 +23,11 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
-	"os/signal"
-	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/bench/internal/child"
 	"github.com/edgeproxy/edgeproxy/bench/internal/figures"
 	"github.com/edgeproxy/edgeproxy/bench/internal/tuning"
 )
@@ -50,31 +47,18 @@ type config struct {
 }
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
-	err := run(ctx, os.Args[1:])
-	stop()
-	if err != nil && !errors.Is(err, flag.ErrHelp) {
-		fmt.Fprintln(os.Stderr, "links:", err)
-		os.Exit(1)
-	}
+	child.Main("links", parseFlags, run)
 }
 
 // run measures and prints the results. If it ends early, it prints the results so far and returns an error.
-func run(ctx context.Context, args []string) error {
-	cfg, err := parseFlags(args)
-	if err != nil {
-		return err
-	}
+func run(ctx context.Context, cfg config, out io.Writer) error {
 	dir, err := os.MkdirTemp("", "edgeproxy-links-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	if cfg.edgeproxy == "" {
-		cfg.edgeproxy = filepath.Join(dir, "edgeproxy")
-		if out, err := exec.CommandContext(ctx, "go", "build", "-o", cfg.edgeproxy, "github.com/edgeproxy/edgeproxy/cmd/edgeproxy").CombinedOutput(); err != nil {
-			return fmt.Errorf("build edgeproxy: %w\n%s", err, out)
-		}
+	if cfg.edgeproxy, err = child.EnsureEdgeproxy(ctx, cfg.edgeproxy, dir); err != nil {
+		return err
 	}
 	w, err := newWorld(cfg, dir, "cubic") // the default of Linux
 	if err != nil {
@@ -92,9 +76,9 @@ func run(ctx context.Context, args []string) error {
 	values := figures.Values{}
 	err = w.measureAll(ctx, values)
 	if cfg.json {
-		return errors.Join(err, figures.WriteJSON(os.Stdout, values))
+		return errors.Join(err, figures.WriteJSON(out, values))
 	}
-	return errors.Join(err, writeTable(os.Stdout, values))
+	return errors.Join(err, writeTable(out, values))
 }
 
 func parseFlags(args []string) (cfg config, err error) {

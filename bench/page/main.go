@@ -21,12 +21,9 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"os/signal"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/bench/internal/child"
@@ -52,21 +49,13 @@ func (c config) slowed(d time.Duration) time.Duration { return time.Duration(flo
 
 func main() {
 	runtime.GOMAXPROCS(32) // the lines wait in system calls, and must not hold up each other
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
-	err := run(ctx, os.Args[1:], os.Stdout, os.Stderr)
-	stop()
-	if err != nil && !errors.Is(err, flag.ErrHelp) {
-		fmt.Fprintln(os.Stderr, "page:", err)
-		os.Exit(1)
-	}
+	child.Main("page", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
+		return run(ctx, cfg, out, os.Stderr)
+	})
 }
 
 // run measures and prints the results. If it ends early, it prints the results so far and returns an error.
-func run(ctx context.Context, args []string, out, progress io.Writer) error {
-	cfg, err := parseFlags(args)
-	if err != nil {
-		return err
-	}
+func run(ctx context.Context, cfg config, out, progress io.Writer) error {
 	if err := findPrograms(cfg); err != nil {
 		return err
 	}
@@ -75,9 +64,8 @@ func run(ctx context.Context, args []string, out, progress io.Writer) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	if cfg.edgeproxy == "" && slices.Contains(cfg.targets, edgeproxy) {
-		cfg.edgeproxy = filepath.Join(dir, "edgeproxy")
-		if err := child.BuildEdgeproxy(ctx, cfg.edgeproxy); err != nil {
+	if slices.Contains(cfg.targets, edgeproxy) {
+		if cfg.edgeproxy, err = child.EnsureEdgeproxy(ctx, cfg.edgeproxy, dir); err != nil {
 			return err
 		}
 	}

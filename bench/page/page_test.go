@@ -20,7 +20,11 @@ import (
 func TestOneRound(t *testing.T) {
 	needs.Declare(t, needs.Variant, needs.Root, needs.Debian("caddy", "chromium", "iproute2", "nginx-light"))
 	var out bytes.Buffer
-	if err := run(t.Context(), []string{"-rounds=1", "-silence=1s", "-targets=edgeproxy,nginx,caddy", "-json"}, &out, io.Discard); err != nil {
+	cfg, err := parseFlags([]string{"-rounds=1", "-silence=1s", "-targets=edgeproxy,nginx,caddy", "-json"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := run(t.Context(), cfg, &out, io.Discard); err != nil {
 		t.Fatal(err)
 	}
 	var r report

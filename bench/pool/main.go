@@ -19,12 +19,9 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/bench/internal/child"
@@ -48,16 +45,7 @@ type config struct {
 
 func main() {
 	runtime.GOMAXPROCS(32) // the lines wait in system calls, and must not hold up each other
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
-	cfg, err := parseFlags(os.Args[1:])
-	if err == nil {
-		err = run(ctx, cfg, os.Stdout)
-	}
-	stop()
-	if err != nil && !errors.Is(err, flag.ErrHelp) {
-		fmt.Fprintln(os.Stderr, "pool:", err)
-		os.Exit(1)
-	}
+	child.Main("pool", parseFlags, run)
 }
 
 func parseFlags(args []string) (config, error) {
@@ -113,9 +101,8 @@ func run(ctx context.Context, cfg config, out io.Writer) (err error) {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	if cfg.edgeproxy == "" && slices.ContainsFunc(cfg.targets, target.isMesh) {
-		cfg.edgeproxy = filepath.Join(dir, "edgeproxy")
-		if err := child.BuildEdgeproxy(ctx, cfg.edgeproxy); err != nil {
+	if slices.ContainsFunc(cfg.targets, target.isMesh) {
+		if cfg.edgeproxy, err = child.EnsureEdgeproxy(ctx, cfg.edgeproxy, dir); err != nil {
 			return err
 		}
 	}

@@ -17,11 +17,8 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
-	"path/filepath"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/bench/internal/child"
@@ -41,16 +38,7 @@ type config struct {
 }
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
-	cfg, err := parseFlags(os.Args[1:])
-	if err == nil {
-		err = run(ctx, cfg, os.Stdout)
-	}
-	stop()
-	if err != nil && !errors.Is(err, flag.ErrHelp) {
-		fmt.Fprintln(os.Stderr, "sessions:", err)
-		os.Exit(1)
-	}
+	child.Main("sessions", parseFlags, run)
 }
 
 func parseFlags(args []string) (cfg config, err error) {
@@ -82,9 +70,8 @@ func run(ctx context.Context, cfg config, out io.Writer) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	if cfg.edgeproxy == "" && slices.ContainsFunc(cfg.targets, target.isMesh) {
-		cfg.edgeproxy = filepath.Join(dir, "edgeproxy")
-		if err := child.BuildEdgeproxy(ctx, cfg.edgeproxy); err != nil {
+	if slices.ContainsFunc(cfg.targets, target.isMesh) {
+		if cfg.edgeproxy, err = child.EnsureEdgeproxy(ctx, cfg.edgeproxy, dir); err != nil {
 			return err
 		}
 	}

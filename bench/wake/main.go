@@ -18,10 +18,7 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
-	"path/filepath"
 	"runtime"
-	"syscall"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/bench/internal/child"
@@ -41,16 +38,7 @@ type config struct {
 
 func main() {
 	runtime.GOMAXPROCS(32) // the lines wait in system calls, and must not hold up each other
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
-	cfg, err := parseFlags(os.Args[1:])
-	if err == nil {
-		err = run(ctx, cfg, os.Stdout)
-	}
-	stop()
-	if err != nil && !errors.Is(err, flag.ErrHelp) {
-		fmt.Fprintln(os.Stderr, "wake:", err)
-		os.Exit(1)
-	}
+	child.Main("wake", parseFlags, run)
 }
 
 func parseFlags(args []string) (config, error) {
@@ -79,11 +67,8 @@ func run(ctx context.Context, cfg config, out io.Writer) error {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	if cfg.edgeproxy == "" {
-		cfg.edgeproxy = filepath.Join(dir, "edgeproxy")
-		if err := child.BuildEdgeproxy(ctx, cfg.edgeproxy); err != nil {
-			return err
-		}
+	if cfg.edgeproxy, err = child.EnsureEdgeproxy(ctx, cfg.edgeproxy, dir); err != nil {
+		return err
 	}
 	apps, err := measure(ctx, cfg, dir)
 	if err != nil {

@@ -16,13 +16,11 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 
 	"github.com/edgeproxy/edgeproxy/bench/internal/child"
 	"github.com/edgeproxy/edgeproxy/bench/internal/figures"
@@ -58,31 +56,20 @@ type config struct {
 }
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
-	err := run(ctx, os.Args[1:], os.Stdout, os.Stderr)
-	stop()
-	if err != nil && !errors.Is(err, flag.ErrHelp) {
-		fmt.Fprintln(os.Stderr, "wide:", err)
-		os.Exit(1)
-	}
+	child.Main("wide", parseFlags, func(ctx context.Context, cfg config, out io.Writer) error {
+		return run(ctx, cfg, out, os.Stderr)
+	})
 }
 
 // run measures and prints the results. If it ends early, it prints the results so far and returns an error.
-func run(ctx context.Context, args []string, out, progress io.Writer) error {
-	cfg, err := parseFlags(args)
-	if err != nil {
-		return err
-	}
+func run(ctx context.Context, cfg config, out, progress io.Writer) error {
 	dir, err := os.MkdirTemp("", "edgeproxy-wide-")
 	if err != nil {
 		return err
 	}
 	defer os.RemoveAll(dir)
-	if cfg.edgeproxy == "" {
-		cfg.edgeproxy = filepath.Join(dir, "edgeproxy")
-		if err := child.BuildEdgeproxy(ctx, cfg.edgeproxy); err != nil {
-			return err
-		}
+	if cfg.edgeproxy, err = child.EnsureEdgeproxy(ctx, cfg.edgeproxy, dir); err != nil {
+		return err
 	}
 	var results table
 	err = measureAll(ctx, cfg, dir, &results, progress)

@@ -15,7 +15,11 @@ import (
 func TestEachPartHasItsFigures(t *testing.T) {
 	needs.Declare(t, needs.Variant, needs.Root, needs.Debian("haproxy", "iproute2", "nginx-light"))
 	var out bytes.Buffer
-	if err := run(t.Context(), []string{"-factors=1", "-json"}, &out, io.Discard); err != nil {
+	cfg, err := parseFlags([]string{"-factors=1", "-json"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := run(t.Context(), cfg, &out, io.Discard); err != nil {
 		t.Fatal(err)
 	}
 	var rows []row

@@ -146,6 +146,9 @@ func (w *Waiters) Remove(d wake.Demand) {
 // Own returns the demands of this POP.
 func (w *Waiters) Own() []wake.Demand { return w.own.Demands() }
 
+// OwnClients returns the number of clients in Own.
+func (w *Waiters) OwnClients() int64 { return w.waiting.Load() }
+
 // All returns the demands of all POPs, summed up.
 func (w *Waiters) All(now time.Time) []wake.Demand {
 	var sum wake.Waiters

@@ -15,6 +15,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// EnsureEdgeproxy returns the given binary. For "" it builds one in dir.
+func EnsureEdgeproxy(ctx context.Context, given, dir string) (bin string, err error) {
+	if given != "" {
+		return given, nil
+	}
+	bin = filepath.Join(dir, "edgeproxy")
+	return bin, BuildEdgeproxy(ctx, bin)
+}
+
 // BuildEdgeproxy builds ./cmd/edgeproxy of the current module into the file bin.
 func BuildEdgeproxy(ctx context.Context, bin string) error {
 	mod, err := exec.CommandContext(ctx, "go", "env", "GOMOD").Output()

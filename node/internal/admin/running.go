@@ -8,7 +8,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/gossip/poplist"
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/mesh/wake"
 	"github.com/edgeproxy/edgeproxy/node/internal/certs"
 	"github.com/edgeproxy/edgeproxy/node/internal/datalayer"
 	"github.com/edgeproxy/edgeproxy/node/internal/dns"
@@ -103,7 +102,7 @@ func (r *Running) Status(ctx context.Context) (api.Status, error) {
 	st.Reasons = append(st.Reasons, r.Parts.Readiness.NotReady()...)
 	st.Ready, st.State = len(st.Reasons) == 0, string(r.Parts.Readiness.State())
 	st.Connections = r.cfg.Server.Active() + r.Parts.Draining.Active()
-	st.Bindings, st.AwaitingStart = r.router.Bindings(), wake.CountClients(r.router.Waiters().Own())
+	st.Bindings, st.AwaitingStart = r.router.Bindings(), r.router.Waiters().OwnClients()
 	st.Faults, st.Certs = r.cfg.Faults(), r.Parts.Certificates.List()
 	if r.Parts.DB.Replication() != nil {
 		if st.MeshStatus, err = r.Parts.DB.Replication().Status(ctx); err != nil {

@@ -3,9 +3,7 @@ package registry
 import (
 	"context"
 	"maps"
-	"net/netip"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -27,15 +25,14 @@ type problem struct {
 
 // ReportAgent records the problem of an agent, and returns the registered backends that can be its own.
 func (r *Registry) ReportAgent(name string, report api.AgentReport) (found api.AgentBackends) {
-	from, _ := netip.ParseAddrPort(report.From) // the zero value is beside no POP
-	agent, networks := from.Addr().Unmap(), sync.OnceValue(ownNetworks)
-	r.setProblem(name+" at "+agent.String(), report.Problem)
+	agent := newAgentHost(report.From)
+	r.setProblem(name+" at "+agent.addr.String(), report.Problem)
 	for b := range r.router.Snapshot().Backends.WithPrefix(name + "-") {
 		if b.Registration == nil || b.Through != "" {
 			continue
 		}
 		isLocal := mesh.ReachIsOnePOP(b.At) // a backend of the region may be on another machine, whose name has this prefix too
-		if !isLocal || agent.IsLoopback() || isBeside(networks(), agent, b.Addr.Addr()) {
+		if !isLocal || agent.isBeside(b.Addr.Addr()) {
 			unconfirmed := b.Expired || b.Registration.Failing == expiry.Unconfirmed
 			found.Backends = append(found.Backends, api.AgentBackend{ID: b.ID, App: b.App, Addr: b.Addr.String(), Local: isLocal, Unconfirmed: unconfirmed})
 		}

@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"sync"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/history"
@@ -73,8 +74,9 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 		if b.Host != "" {
 			return &mesh.FieldError{Field: "ip", Message: fmt.Sprintf("%q is not an IP address; only an operator can give a backend a host name", b.Host)}
 		}
-		refusal, isLocal := r.checkAddress(set, b.Addr)
-		if b.At, err = r.putPOP(tx, set, b, isLocal); err != nil {
+		agent := newAgentHost(set.From)
+		refusal, isLocal := r.checkAddress(set, agent, b.Addr)
+		if b.At, err = r.putPOP(tx, set, agent, b, isLocal); err != nil {
 			return err
 		}
 		if b.Addr != before.Addr || !expiry.IsNewest(r.router.Snapshot(), &b) { // it becomes the newest there
@@ -111,11 +113,10 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 
 // checkAddress returns why an agent may not register an address, or "". An agent on the POP's machine that has an
 // operator's rights may use a loopback address, as "backend add" may. isLocal reports that only this POP reaches it then.
-func (r *Registry) checkAddress(set api.Registration, addr netip.AddrPort) (refusal string, isLocal bool) {
+func (r *Registry) checkAddress(set api.Registration, agent agentHost, addr netip.AddrPort) (refusal string, isLocal bool) {
 	services := r.router.Snapshot().Services
 	refusal = r.cfg.LoopGuard.AgentRefusal(services, addr)
-	agent, _ := netip.ParseAddrPort(set.From) // the zero value is beside no POP
-	if refusal != "" && set.ByOperator && addr.Addr().IsLoopback() && isBeside(ownNetworks(), agent.Addr().Unmap(), addr.Addr()) {
+	if refusal != "" && set.ByOperator && addr.Addr().IsLoopback() && agent.isBeside(addr.Addr()) {
 		return r.cfg.LoopGuard.OperatorRefusal(services, addr), true
 	}
 	return refusal, false
@@ -139,7 +140,7 @@ func (r *Registry) recordHeartbeat(id string, h heartbeat) {
 // putPOP records that only this POP reaches a local backend, or only its region a private one, and returns its
 // Backend.At. Any other registration keeps the stored value, so a forgotten flag opens no address to other POPs.
 // An address that isLocal needs no flag, unless it would take the ID from a region.
-func (r *Registry) putPOP(tx *sqlite.Tx, set api.Registration, b mesh.Backend, isLocal bool) (string, error) {
+func (r *Registry) putPOP(tx *sqlite.Tx, set api.Registration, agent agentHost, b mesh.Backend, isLocal bool) (string, error) {
 	at, err := tables.StoredPOP(tx, b.ID)
 	if err != nil {
 		return "", err
@@ -163,19 +164,30 @@ func (r *Registry) putPOP(tx *sqlite.Tx, set api.Registration, b mesh.Backend, i
 	if set.Private && !backend.IsLoopback() {
 		pop = mesh.ReachOfRegion(region)
 	}
-	agent, _ := netip.ParseAddrPort(set.From) // the zero value is beside no POP
-	if (set.Local || backend.IsLoopback()) && !isBeside(ownNetworks(), agent.Addr().Unmap(), backend) {
+	if (set.Local || backend.IsLoopback()) && !agent.isBeside(backend) {
 		return "", &mesh.FieldError{Field: "local", Message: fmt.Sprintf("the agent at %s is not on the machine of POP %s, and that POP shares no local "+
-			"network with both the agent and the backend %s: run a POP on the backend's machine, or publish the port of the backend's container", agent.Addr(), r.cfg.Self, backend)}
+			"network with both the agent and the backend %s: run a POP on the backend's machine, or publish the port of the backend's container", agent.addr, r.cfg.Self, backend)}
 	}
 	return pop, tx.Put(sqlite.BackendPops, *set.ID, map[string]any{"pop": pop})
 }
 
-// isBeside reports whether the backend's address means the same to the agent and to a POP with these networks.
+// agentHost is the place from which an agent has sent one request.
+type agentHost struct {
+	addr        netip.Addr
+	popNetworks func() []netip.Prefix // lists the interfaces at most once
+}
+
+// newAgentHost returns the place of an agent at ip:port. An invalid address is beside no POP.
+func newAgentHost(from string) agentHost {
+	at, _ := netip.ParseAddrPort(from)
+	return agentHost{at.Addr().Unmap(), sync.OnceValue(ownNetworks)}
+}
+
+// isBeside reports whether the backend's address means the same to the agent and to this POP.
 // It does not if two machines are in one network, and each has its own containers.
-func isBeside(networks []netip.Prefix, agent, backend netip.Addr) bool {
-	return agent.IsLoopback() || slices.ContainsFunc(networks, func(n netip.Prefix) bool {
-		return n.Addr() == agent || n.Contains(agent) && n.Contains(backend)
+func (a agentHost) isBeside(backend netip.Addr) bool {
+	return a.addr.IsLoopback() || slices.ContainsFunc(a.popNetworks(), func(n netip.Prefix) bool {
+		return n.Addr() == a.addr || n.Contains(a.addr) && n.Contains(backend)
 	})
 }
 
