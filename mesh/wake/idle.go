@@ -1,6 +1,7 @@
 package wake
 
 import (
+	"math"
 	"slices"
 	"time"
 
@@ -27,6 +28,11 @@ func UsageOf(b *mesh.Backend, opened, connections int64) Usage {
 		u.AsleepMS = b.Registration.Heartbeat.UnixMilli()
 	}
 	return u
+}
+
+// IsValid reports whether a POP can have this use. Other numbers could cancel the connections of other POPs in a sum.
+func (u Usage) IsValid() bool {
+	return u.Opened >= 0 && u.Connections >= 0 && u.Connections <= math.MaxInt32
 }
 
 // Plus returns the use by the POPs of both u and other.

@@ -60,7 +60,7 @@ func (s surveyor) survey(ctx context.Context, ids []string) map[string]wake.Usag
 	return sums
 }
 
-// sum asks one question. It returns nil if an answer is missing or empty, as that of a POP that does not know the question is.
+// sum asks one question. It returns nil if an answer is missing or invalid. A POP that does not know the question sends an empty one.
 func (s surveyor) sum(ctx context.Context, pops *poplist.List, ids []string) []wake.Usage {
 	answers, _ := s.ask(ctx, pops.Alive, ids)
 	sums := s.ownUsage(ids)
@@ -69,7 +69,11 @@ func (s surveyor) sum(ctx context.Context, pops *poplist.List, ids []string) []w
 			return nil
 		}
 		for i := range sums {
-			sums[i] = sums[i].Plus(answers[p.Name][i])
+			usage := answers[p.Name][i]
+			if !usage.IsValid() {
+				return nil
+			}
+			sums[i] = sums[i].Plus(usage)
 		}
 	}
 	return sums
