@@ -126,7 +126,7 @@ func (a *Admin) SetService(ctx context.Context, app string, set api.ServicePatch
 		s.Warnings, s.Notes = effects()
 		s.Warnings = append(s.Warnings, warnings.IneffectiveSwitches(a.router.Snapshot(), app, set)...)
 		s.Warnings = append(s.Warnings, warnings.StatelessConflicts(a.router.Snapshot(), app, set)...)
-		s.Notes = append(s.Notes, warnings.StatelessWithoutHTTP(a.router.Snapshot(), app, set)...)
+		s.Notes = append(s.Notes, warnings.StatelessInVain(a.router.Snapshot(), app, set)...)
 		s.Notes = append(s.Notes, a.listener().IgnoredAffinity(a.router.Snapshot(), app, set)...)
 		s.Notes = append(s.Notes, warnings.UnlearnedKeys(a.router.Snapshot(), app, set)...)
 		s.Reach = a.listener().Reach(a.router.Snapshot(), app)

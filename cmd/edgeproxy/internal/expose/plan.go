@@ -280,14 +280,12 @@ func (p *Plan) file(spa bool) ([]byte, error) {
 // ChangesSite reports whether the site exists, and differs from the request's Stateless. File cannot carry that change,
 // because apply would reset the site's other options.
 func (p *Plan) ChangesSite() bool {
-	ttl := p.Site.AffinityTTL
-	switch {
-	case p.IsNew || p.request.Stateless == nil:
+	if p.IsNew || p.request.Stateless == nil {
 		return false
-	case p.request.isStateless():
-		return !p.Site.Retry || ttl == nil || *ttl != 0
 	}
-	return p.Site.Retry || ttl != nil
+	ttl := p.Site.AffinityTTL
+	isStateless := p.Site.Retry && ttl != nil && *ttl == 0
+	return isStateless != *p.request.Stateless
 }
 
 // URL returns where clients reach the site. Without a host name it has an address of the POP.

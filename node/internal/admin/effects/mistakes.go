@@ -180,7 +180,8 @@ func (c *comparison) checkNewName(app string) {
 	if _, reported := c.missing[app]; existed || reported || now.backends > 0 && (now.hasService || c.After.NamedBy[app] != "") {
 		return
 	}
-	if len(dispatch.Senders(c.Before, app)) > 0 || c.After.Service(app).SendTo != nil {
+	needsNoBackends := !slices.Contains(c.After.Service(app).ServingApps(), app) // its --to names only other apps
+	if len(dispatch.Senders(c.Before, app)) > 0 || needsNoBackends {
 		return
 	}
 	withoutDigits := func(s string) string { return strings.TrimRight(s, "0123456789-_") }

@@ -39,7 +39,9 @@ func (c *comparison) compareTargets(app string) {
 // losesReplays reports whether an app keeps backends, but loses its --replay-from or becomes private.
 func (c *comparison) losesReplays(app string) bool {
 	isTarget := func(s mesh.Service) bool { return s.ReplayFrom != "" && !s.Private }
-	return isTarget(c.Before.Service(app)) && !isTarget(c.After.Service(app)) && c.after.app(app).backends > 0
+	before := c.Before.Service(app)
+	gotReplays := isTarget(before) && dispatch.FollowsReplays(c.Before, before.ReplayFrom)
+	return gotReplays && !isTarget(c.After.Service(app)) && c.after.app(app).backends > 0
 }
 
 // noteLostReplays adds a note with the command that makes an app the target of its router again.

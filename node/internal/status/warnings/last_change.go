@@ -27,7 +27,7 @@ func lastChange(v *view, app string, t time.Time) (clause, undo string) {
 		// t is rounded down, and is one tick old. A restore has no rows.
 		if distance := t.Sub(time.UnixMilli(c.At)); distance > -2*time.Second && (len(c.Rows) == 0 || slices.ContainsFunc(c.Rows, matches)) {
 			if c.Complete && len(c.Rows) > 0 {
-				undo = "edgeproxy undo " + shellescape.Quote(c.ID)
+				undo = "edgeproxy undo " + shellescape.Quote(c.ID) + "  # if that change is the cause"
 			}
 			return fmt.Sprintf(", %s after the change %s", max(distance, time.Second).Round(time.Second), c.ID), undo
 		}

@@ -39,9 +39,18 @@ func StatelessConflicts(snap *mesh.Snapshot, app string, set api.ServicePatch) [
 		"if the app needs none: %s", app, command)}
 }
 
-// StatelessWithoutHTTP returns a note if a change with --stateless could not set --retry.
-func StatelessWithoutHTTP(snap *mesh.Snapshot, app string, set api.ServicePatch) []string {
-	if !setsStateless(set) || set.Retry != nil || snap.Service(app).Retry {
+// StatelessInVain returns a note if a change with --stateless has no effect, or could not set --retry.
+func StatelessInVain(snap *mesh.Snapshot, app string, set api.ServicePatch) []string {
+	if !setsStateless(set) {
+		return nil
+	}
+	s, sender := snap.Service(app), snap.NamedBy[app]
+	hasOwnClients := len(s.Listen) > 0 || len(dispatch.RoutedFrom(snap, app)) > 0
+	switch {
+	case sender != "" && sender != app && !hasOwnClients:
+		return []string{fmt.Sprintf("--stateless has no effect on the clients that service %s sends to %s; for those: edgeproxy service set %s --stateless",
+			sender, app, shellescape.Quote(sender))}
+	case set.Retry != nil, s.Retry, dispatch.GetsOnlyReplays(snap, &s): // a replay is never repeated
 		return nil
 	}
 	return []string{fmt.Sprintf("service %s does not read HTTP, so --stateless sets no --retry; give it again if you add --http or a route to the app", app)}
