@@ -92,3 +92,22 @@ func TestFaultOfAnAppFollowsItsBackends(t *testing.T) {
 		}
 	}
 }
+
+func TestFaultOfAnAppEndsAtOnceIfANewAddressAnswers(t *testing.T) {
+	for addr, wantFaults := range map[string]int{"192.0.2.1": 1, "192.0.2.2": 0} {
+		m, all, now := &Monitor{router: route.NewRouter(nil)}, probes{}, time.Now()
+		probeAt := func(addr string, result error) []mesh.Fault {
+			rows := mesh.Rows{Backends: [][]any{{"db", "db", "sa", addr, int64(5432), nil, nil, nil, nil, nil}}}
+			m.router.Update(mesh.NewSnapshot(mesh.POP{}, rows, nil), now)
+			m.wantApps(all, true, now)
+			all[mesh.Fault{App: "db", Unreached: "backends"}].run = func(context.Context, *probe) error { return result }
+			return all.runDue(t.Context(), now)
+		}
+		for range lostAfter + 1 {
+			probeAt("192.0.2.1", errors.New("refused"))
+		}
+		if faults := probeAt(addr, nil); len(faults) != wantFaults {
+			t.Errorf("at %s: the faults are %v, want %d", addr, faults, wantFaults)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package monitor_test
 
 import (
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
@@ -29,6 +30,11 @@ func TestBackendIsMissedUntil(t *testing.T) {
 		"it is drained": func(s *shop) {
 			s.change(func(snap *mesh.Snapshot) {
 				meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) { all[1].Draining = true })
+			})
+		},
+		"it gets another address": func(s *shop) {
+			s.change(func(snap *mesh.Snapshot) {
+				meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) { all[1].Addr = netip.MustParseAddrPort("10.0.0.1:81") })
 			})
 		},
 		"it fails / too": func(s *shop) { s.breakNear(status(500)); time.Sleep(time.Millisecond) },

@@ -160,6 +160,9 @@ func (m *Monitor) Unreached() []mesh.Fault {
 func (m *Monitor) wantApps(all probes, always bool, now time.Time) {
 	snap := m.router.Snapshot()
 	if snap != m.probedAt {
+		if m.probedAt != nil {
+			all.retryMoved(m.probedAt, snap)
+		}
 		m.probedAt = snap
 		for key, p := range all {
 			p.stale = key.Unreached == unreachedBackends
@@ -178,6 +181,24 @@ func (m *Monitor) wantApps(all probes, always bool, now time.Time) {
 		all.want(mesh.Fault{App: app, Unreached: unreachedBackends}, now, func(ctx context.Context, p *probe) error {
 			return m.probeApp(ctx, app, always, p.misses > 0)
 		})
+	}
+}
+
+// retryMoved makes the probes due that lead to a backend with a new address. One success then ends their fault,
+// because the failures were those of another server.
+func (all probes) retryMoved(before, snap *mesh.Snapshot) {
+	apps := map[string]bool{}
+	for old, b := range snap.Backends.Since(before.Backends) {
+		if old != nil && b != nil && mesh.ServersDiffer(old, b) {
+			apps[b.App] = true
+		}
+	}
+	for moved := range apps {
+		for _, app := range append(dispatch.Senders(snap, moved), moved) {
+			if p := all[mesh.Fault{App: app, Unreached: unreachedBackends}]; p != nil {
+				p.misses, p.due = min(p.misses, lostAfter), time.Time{}
+			}
+		}
 	}
 }
 

@@ -54,6 +54,9 @@ func (v *Visits) Trouble(now time.Time) (_ Trouble, isSerious bool) {
 	return Trouble{Since: t.Since, Page: t.Page, score: score, served: served}, score >= minTrouble
 }
 
+// EndTrouble forgets the requests that have failed.
+func (v *Visits) EndTrouble() { v.trouble.Store(nil) }
+
 // AddTrouble counts a request that has failed. Of two concurrent calls one may be lost.
 func (v *Visits) AddTrouble(page FailedPage, now time.Time) {
 	t, _ := v.Trouble(now)

@@ -44,6 +44,30 @@ func TestUndoIsOfferedIfTheHistoryHasTheWholeChange(t *testing.T) {
 	}
 }
 
+func TestNoUndoIsOfferedForAnUndoneChangeOrAnUndo(t *testing.T) {
+	change := func(id string, second int64, undoes string) history.Change {
+		rows := []history.Row{{Table: "services", Key: crdt.TextValue("web")}}
+		return history.Change{ID: id, At: 1e12 + second*1e3, Author: history.Author{Undoes: undoes}, Rows: rows, Complete: true}
+	}
+	for name, c := range map[string]struct {
+		later      []history.Change
+		ending     string
+		offersUndo bool
+	}{
+		"undone":            {[]history.Change{change("eu:8", 9, "us:4 eu:7")}, "eu:7, which is undone", false},
+		"undone at once":    {[]history.Change{change("eu:8", 1, "eu:7")}, "eu:8", false},
+		"another is undone": {[]history.Change{change("eu:8", 9, "eu:70")}, "eu:7", true},
+		"made again":        {[]history.Change{change("eu:9", 20, "eu:8"), change("eu:8", 9, "eu:7")}, "eu:7", true},
+	} {
+		us, _ := twoPOPs()
+		us.changes = append(c.later, change("eu:7", -1, ""))
+		us.failing = []failures.Failure{{App: "web", Since: 1e9}}
+		if w := us.list()[0]; !strings.HasSuffix(w.Text, c.ending) || strings.Contains(w.Command, "undo") != c.offersUndo {
+			t.Errorf("%s: got %+v", name, w)
+		}
+	}
+}
+
 func TestWarningsOfASiteCountRequestsAndHaveAPathlessWording(t *testing.T) {
 	us, eu := twoPOPs()
 	us.findings.Sites = map[string]outcome.Verdict{"web": {Gone: []string{"/jane"}}}
