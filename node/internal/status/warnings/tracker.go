@@ -134,6 +134,7 @@ func (t *Tracker) publish(v *view) []api.Warning {
 	}
 	slices.SortFunc(all, worstFirst)
 	setGroups(all, v.snap)
+	omitContainedUndos(all)
 	for i, w := range all {
 		all[i].Senders = strings.Join(dispatch.Senders(v.snap, w.App), ",")
 	}
