@@ -17,6 +17,7 @@ type App struct {
 	Down    []string  // ids, each with the reason in brackets
 	Answers bool      // one of these has answered its HTTP check, with a wrong status
 	Since   time.Time // when the first of these went down by health checks; zero if none did
+	First   string    // the id of that backend
 }
 
 // Apps returns the state of the apps that may have a backend that is down. The others have none.
@@ -60,7 +61,7 @@ func (m *Monitor) App(name string, now time.Time) (a App) {
 				}
 				a.Answers = a.Answers || v.Kind == api.VerdictStatus
 				if !v.Up && (a.Since.IsZero() || v.Since.Before(a.Since)) {
-					a.Since = v.Since
+					a.Since, a.First = v.Since, b.ID
 				}
 			}
 			if twin := snap.SleeperAt(b); twin != nil {

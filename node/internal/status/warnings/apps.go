@@ -5,9 +5,13 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
+	"time"
 
 	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/crdt/history"
+	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/certs"
 	"github.com/edgeproxy/edgeproxy/node/internal/dns"
@@ -62,12 +66,19 @@ func losses(v *view) (all []api.Warning) {
 }
 
 func backendsDown(v *view) (all []api.Warning) {
+	changes := sync.OnceValue(func() []history.Change { return v.POP.Changes(v.now.Add(-24 * time.Hour)) })
 	for app, a := range v.Health.Apps(v.now) {
 		if isReportedAsEjected := a.Serving > 0 && len(a.Down) == v.countOutliers(app); len(a.Down) == 0 || isReportedAsEjected {
 			continue
 		}
 		name := cmp.Or(app, "(no app)")
 		w := api.Warning{App: app, Since: a.Since, Text: fmt.Sprintf("%s: %d of %d backends cannot serve: %s", name, len(a.Down), a.Serving+len(a.Down), Names(a.Down))}
+		if b, exists := v.snap.Backend(a.First); exists && a.Serving > 0 { // otherwise the warning about losses has the change
+			if change, undo := lastChangeOfBackend(b, a.Since, changes()); change != "" {
+				w.Text += "; " + b.ID + " went down at " + human.Time(a.Since) + change
+				w.Command = strings.TrimSpace("edgeproxy backend list\n" + undo)
+			}
+		}
 		if a.Serving == 0 {
 			w.Severity, w.Text = outage, name+": no backend can serve: "+Names(a.Down)
 			if cause, command := gatewayProblem(v, app); cause != "" { // the POPs that check the backends may all be new

@@ -1,6 +1,7 @@
 package warnings
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -13,9 +14,10 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh/schema"
 )
 
-// lastChange returns a clause about the last change that concerns an app's clients in the day before t, or "".
-// It also returns the command that undoes the change. There is none if the history lacks its rows, if it is undone
-// already, or if it is an undo: failures can outlast the undo that repairs them.
+// maxCheckDelay is the longest time between the change of a backend and a failure of its checks that cites the change.
+const maxCheckDelay = time.Minute
+
+// lastChange cites the last change that concerns an app's clients in the day before t. Without one it returns "".
 func lastChange(v *view, app string, t time.Time) (clause, undo string) {
 	apps := append(dispatch.Senders(v.snap, app), app)
 	for _, way := range dispatch.Needed(v.snap, new(v.snap.Service(app))) {
@@ -27,19 +29,50 @@ func lastChange(v *view, app string, t time.Time) (clause, undo string) {
 	matches := func(r history.Row) bool { return concerns(v.snap, r, apps) }
 	changes := v.POP.Changes(t.Add(-24 * time.Hour))
 	for _, c := range changes {
-		// t is rounded down, and is one tick old. A restore has no rows.
-		if distance := t.Sub(time.UnixMilli(c.At)); distance > -2*time.Second && (len(c.Rows) == 0 || slices.ContainsFunc(c.Rows, matches)) {
-			clause = fmt.Sprintf(", %s after the change %s", max(distance, time.Second).Round(time.Second), c.ID)
-			if isUndone(c.ID, changes) {
-				return clause + ", which is undone", ""
-			}
-			if c.Complete && len(c.Rows) > 0 && c.Author.Undoes == "" {
-				undo = "edgeproxy undo " + shellescape.Quote(c.ID) + "  # if that change is the cause"
-			}
-			return clause, undo
+		if precedes(c, t) && (len(c.Rows) == 0 || slices.ContainsFunc(c.Rows, matches)) { // a restore has no rows
+			return cite(c, t, changes)
 		}
 	}
 	return "", ""
+}
+
+// lastChangeOfBackend cites the last change of a backend's row, if it came shortly before t. Otherwise it returns "",
+// as it does for the change that has added the backend. changes has the latest first.
+func lastChangeOfBackend(b *mesh.Backend, t time.Time, changes []history.Change) (clause, undo string) {
+	isOfBackend := func(r history.Row) bool {
+		table, key := ownerOf(r)
+		return table == "backends" && key == cmp.Or(b.Row, b.ID)
+	}
+	i := slices.IndexFunc(changes, func(c history.Change) bool { return slices.ContainsFunc(c.Rows, isOfBackend) })
+	if i < 0 {
+		return "", ""
+	}
+	c := changes[i]
+	addsBackend := func(r history.Row) bool { return r.Table == "backends" && !r.Existed && isOfBackend(r) }
+	if !precedes(c, t) || t.Sub(time.UnixMilli(c.At)) > maxCheckDelay || slices.ContainsFunc(c.Rows, addsBackend) {
+		return "", ""
+	}
+	return cite(c, t, changes)
+}
+
+// precedes reports whether a change was made before t, which may be rounded down and one tick old.
+func precedes(c history.Change, t time.Time) bool {
+	return t.Sub(time.UnixMilli(c.At)) > -2*time.Second
+}
+
+// cite returns a clause that says how long after c the time t is, and the command that undoes c. There is no command
+// if the history lacks its rows, if one of changes has undone it, or if it is an undo: failures can outlast the undo
+// that repairs them.
+func cite(c history.Change, t time.Time, changes []history.Change) (clause, undo string) {
+	distance := max(t.Sub(time.UnixMilli(c.At)), time.Second).Round(time.Second)
+	clause = fmt.Sprintf(", %s after the change %s", distance, c.ID)
+	if isUndone(c.ID, changes) {
+		return clause + ", which is undone", ""
+	}
+	if c.Complete && len(c.Rows) > 0 && c.Author.Undoes == "" {
+		undo = "edgeproxy undo " + shellescape.Quote(c.ID) + "  # if that change is the cause"
+	}
+	return clause, undo
 }
 
 // isUndone reports whether one of the changes, the latest first, undoes the change id and is not undone itself.
@@ -57,24 +90,31 @@ func isUndone(id string, changes []history.Change) bool {
 
 // concerns reports whether a row is or was a service, a backend or a client rule of one of the apps.
 func concerns(snap *mesh.Snapshot, r history.Row, apps []string) bool {
-	key, _ := r.Key.Any().(string)
-	if r.Table == "options" {
-		r.Table, key, _ = schema.CutOptionID(key)
-	} else if t := mesh.Tables.Get(r.Table); t != nil && t.Extends != "" {
-		r.Table = t.Extends
-	}
-	if r.Table == "client_rules" {
+	table, key := ownerOf(r)
+	if table == "client_rules" {
 		apps = slices.Concat(apps, []string{""}) // a rule for all apps
 	}
 	if i := slices.IndexFunc(r.Cells, func(c history.Cell) bool { return c.Column == "app" }); i >= 0 {
 		return slices.ContainsFunc(apps, func(app string) bool { return r.Cells[i].Old.Any() == app || r.Cells[i].New.Any() == app })
 	}
-	switch r.Table {
+	switch table {
 	case "backends":
 		b, found := mesh.SampleBackend(snap, key)
 		return found && slices.Contains(apps, b.App)
 	case "client_rules":
 		return !slices.ContainsFunc(snap.ClientRules, func(rule mesh.ClientRule) bool { return rule.ID == key && !slices.Contains(apps, rule.App) })
 	}
-	return r.Table == "services" && slices.Contains(apps, key)
+	return table == "services" && slices.Contains(apps, key)
+}
+
+// ownerOf returns the table and the key of the row that r extends or is an option of, or else those of r.
+func ownerOf(r history.Row) (table, key string) {
+	table = r.Table
+	key, _ = r.Key.Any().(string)
+	if table == "options" {
+		table, key, _ = schema.CutOptionID(key)
+	} else if t := mesh.Tables.Get(table); t != nil && t.Extends != "" {
+		table = t.Extends
+	}
+	return table, key
 }

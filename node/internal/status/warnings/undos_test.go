@@ -3,10 +3,12 @@ package warnings
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/crdt/history"
+	"github.com/edgeproxy/edgeproxy/health/monitor"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/failures"
 )
 
@@ -27,6 +29,33 @@ func TestUndoIsLeftOutIfAnotherOfTheOutageContainsIt(t *testing.T) {
 			if !strings.Contains(command, "edgeproxy probe") || strings.Contains(command, "undo us:4") != wantsBoth {
 				t.Errorf("%v: got %q", loss, command)
 			}
+		}
+	}
+}
+
+func TestBackendThatWentDownCitesItsLastChange(t *testing.T) {
+	change := func(id, backend string, second int64, existed bool) history.Change {
+		rows := []history.Row{{Table: "backends", Key: crdt.TextValue(backend), Existed: existed}}
+		return history.Change{ID: id, At: 1e12 + second*1e3, Rows: rows, Complete: true}
+	}
+	const cited = "web: 1 of 2 backends cannot serve: a (down); a went down at 2001-09-09 01:46:40 UTC, 3s after the change eu:2"
+	for name, changes := range map[string][]history.Change{
+		"shortly before": {change("eu:3", "b", -1, true), change("eu:2", "a", -3, true)},
+		"long before":    {change("eu:2", "a", -600, true)},
+		"changed since":  {change("eu:3", "a", 9, true), change("eu:2", "a", -3, true)},
+		"added":          {change("eu:2", "a", -3, false)},
+	} {
+		us, _ := twoPOPs()
+		us.addBackend("a", "web")
+		us.addBackend("b", "web")
+		us.changes = changes
+		us.apps = map[string]monitor.App{"web": {Serving: 1, Down: []string{"a (down)"}, Since: time.Unix(1e9, 0).UTC(), First: "a"}}
+		text, command := "web: 1 of 2 backends cannot serve: a (down)", "edgeproxy backend list"
+		if name == "shortly before" {
+			text, command = cited, command+"\nedgeproxy undo eu:2  # if that change is the cause"
+		}
+		if w := us.list()[0]; w.Text != text || w.Command != command {
+			t.Errorf("%s: got %+v", name, w)
 		}
 	}
 }
