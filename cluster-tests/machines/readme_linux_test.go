@@ -19,7 +19,8 @@ func (s *guideStage) exposeInTerminal() {
 	typing := func(answers string) string {
 		return fmt.Sprintf("printf '%s' | sudo script -qec '%s' /dev/null", answers, first.Command[len("sudo "):])
 	}
-	s.expect("no terminal", "eu", "! "+first.Command, "edgeproxy init", "edgeproxy join")
+	s.expect("no terminal", "eu", "! "+first.Command, "edgeproxy init --region eu", "edgeproxy join")
+	s.expect("status", "eu", "! sudo edgeproxy status", "this machine is not set up;", "edgeproxy init", "edgeproxy join")
 	s.expect("the answer no", "eu", "! "+typing(`no\n`), "edgeproxy init")
 	s.expect("the answer yes", "eu", typing(`yes\nfrankfurt\n\n`)+" | tee said",
 		"80/tcp and 443/tcp:", "the terms of", "this site is named example-com", first.Output[0])

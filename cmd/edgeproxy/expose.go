@@ -109,7 +109,7 @@ func (e *exposeCommand) parse(source string) error {
 func (e *exposeCommand) run(cmd *cobra.Command) error {
 	do := func(_ context.Context, pop *api.Client) error { return e.expose(cmd, pop) }
 	err := e.callPOP(cmd, do)
-	if !errors.Is(err, errNoPOP) || !e.isNewMachine(cmd) {
+	if !errors.Is(err, errNoPOP) || !e.cli.isNewMachine(cmd) {
 		return err
 	}
 	if err := e.offerMesh(cmd); err != nil {

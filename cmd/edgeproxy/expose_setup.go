@@ -2,29 +2,17 @@ package main
 
 import (
 	"bufio"
-	"errors"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/setup"
 	"github.com/spf13/cobra"
 )
 
-// isNewMachine reports whether the command means the POP of the packages, and that is not configured.
-func (e *exposeCommand) isNewMachine(cmd *cobra.Command) bool {
-	namesPOP := cmd.Flags().Changed("db") || cmd.Flags().Changed("config") ||
-		e.cli.env("EDGEPROXY_DB_PATH") != "" || e.cli.env("EDGEPROXY_CONFIG") != ""
-	m, err := (&setupCommand{file: setup.DefaultFile}).configured()
-	return !namesPOP && m == nil && err == nil
-}
-
 // offerMesh makes this machine the first POP of a secured mesh if the user agrees. It prints to stderr, because stdout
 // is for the result.
 func (e *exposeCommand) offerMesh(cmd *cobra.Command) error {
-	errNotSetUp := errors.New("this machine is not set up; first run one of these commands:" +
-		"\n  sudo edgeproxy init          # begins a new secured mesh" +
-		"\n  sudo edgeproxy join TOKEN    # joins a mesh that you have")
 	if !isTerminal(cmd.InOrStdin()) {
-		return errNotSetUp
+		return notSetUpError(cmd)
 	}
 	s := &setupCommand{
 		cli:     &cli{stdout: e.cli.stderr, stderr: e.cli.stderr, environ: e.cli.environ},
@@ -36,7 +24,7 @@ func (e *exposeCommand) offerMesh(cmd *cobra.Command) error {
 	answer := ""
 	err := s.askOne(bufio.NewReader(cmd.InOrStdin()), question, "no", &answer)
 	if isYes := answer != "" && strings.HasPrefix("yes", strings.ToLower(answer)); err != nil || !isYes {
-		return errNotSetUp
+		return notSetUpError(cmd)
 	}
 	if _, err := s.setUp(cmd, setup.Token{Key: newSecret()}); err != nil {
 		return withSudoHint(err)
