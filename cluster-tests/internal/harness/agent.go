@@ -31,6 +31,14 @@ func StartAgent(t testing.TB, b *Backend, pops []*POP, more ...string) *Agent {
 	return launchAgent(t, cmd, b.ID())
 }
 
+// StartAgentWithToken runs an agent with an API token, and with no other flags than --id and these.
+func StartAgentWithToken(t testing.TB, id, token string, flags ...string) *Agent {
+	t.Helper()
+	cmd := exec.Command(Binary, append([]string{"agent", "--id", id}, flags...)...)
+	cmd.Env = append(agentEnv(), "EDGEPROXY_API_TOKEN="+token)
+	return launchAgent(t, cmd, id)
+}
+
 func agentEnv() []string {
 	return []string{"PATH=" + os.Getenv("PATH"), "GOCOVERDIR=" + os.Getenv("GOCOVERDIR"), "GORACE=halt_on_error=1 atexit_sleep_ms=0"}
 }

@@ -30,7 +30,7 @@ var (
 )
 
 // Minutes is the flag -minutes.
-var Minutes = flag.Float64("minutes", 0, "how long TestNemesis, TestSoak and TestDNSLoad go on; 0 is their default")
+var Minutes = flag.Float64("minutes", 0, "how long TestNemesis, TestSoak, TestMeshSoak and TestDNSLoad go on; 0 is their default")
 
 // isolatedVariable is set in a test program that has a network namespace of its own.
 const isolatedVariable = "CLUSTERTESTS_ISOLATED"

@@ -17,6 +17,10 @@ type Sleeper struct {
 	ID, Addr string
 	Loading  sync.Mutex // a start waits while the test holds it
 
+	// Set these before the first start.
+	Handler       http.Handler // replaces the response with the ID
+	OnStopCommand func()       // is called for each stop command, while the server still runs
+
 	commands string // the path of the pipe to which the commands write
 
 	mu     sync.Mutex
@@ -29,6 +33,11 @@ func NewSleeper(t testing.TB, id, host string) *Sleeper {
 	t.Helper()
 	_, port, _ := net.SplitHostPort(FreeAddress(t)) // the address is valid
 	s := &Sleeper{ID: id, Addr: net.JoinHostPort(host, port), commands: filepath.Join(t.TempDir(), "commands")}
+	s.OnStopCommand = func() {}
+	s.Handler = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Cache-Control", "s-maxage=1, stale-if-error=3600")
+		fmt.Fprint(w, id)
+	})
 	if err := syscall.Mkfifo(s.commands, 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -38,13 +47,14 @@ func NewSleeper(t testing.TB, id, host string) *Sleeper {
 	}
 	t.Cleanup(func() {
 		pipe.Close()
-		s.stop()
+		s.Stop()
 	})
 	go func() {
 		for lines := bufio.NewScanner(pipe); lines.Scan(); {
 			if lines.Text() == "stop" {
-				s.stop()
-			} else if err := s.start(); err != nil {
+				s.OnStopCommand()
+				s.Stop()
+			} else if err := s.Start(); err != nil {
 				t.Error(err)
 			}
 		}
@@ -68,7 +78,8 @@ func (s *Sleeper) RunAgent(t testing.TB, p *POP, app string, more ...string) *Ag
 	return launchAgent(t, cmd, s.ID)
 }
 
-func (s *Sleeper) start() error {
+// Start starts the server without a command, unless it runs.
+func (s *Sleeper) Start() error {
 	s.Loading.Lock()
 	defer s.Loading.Unlock()
 	s.mu.Lock()
@@ -80,16 +91,14 @@ func (s *Sleeper) start() error {
 	if err != nil {
 		return err
 	}
-	s.server = &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Cache-Control", "s-maxage=1, stale-if-error=3600")
-		fmt.Fprint(w, s.ID)
-	})}
+	s.server = &http.Server{Handler: s.Handler}
 	s.starts++
 	go s.server.Serve(ln)
 	return nil
 }
 
-func (s *Sleeper) stop() {
+// Stop closes the server and its connections without a command, as a crash does.
+func (s *Sleeper) Stop() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.server != nil {
