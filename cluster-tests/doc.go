@@ -13,6 +13,7 @@
 //	replication  members, cluster keys, the last release, old files, and equal rows through faults
 //	services     TCP and TLS services, and which clients they admit
 //	sites        HTTP services: certificates, routes, the cache and limits
+//	soak         keys, sleepers, limits and writes together, through random faults
 //	storage      routing.db: changes by SQL, copies, damage and failing disks
 //	webapps      real web apps and real clients
 //
