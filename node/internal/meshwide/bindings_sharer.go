@@ -58,9 +58,10 @@ type KeySharer struct {
 	paths       func() map[string]poplist.Path
 	fanoutLimit int
 
-	hasTable atomic.Bool // a POP has sent its table, or there was none to wait for
-	floods   atomic.Bool // see poplist.List.CanFlood; audience sets it
-	look     chan struct{}
+	hasTable  atomic.Bool // a POP has sent its table, or there was none to wait for
+	hasAnswer atomic.Bool // a POP has sent its table to this process, even one that may lack keys itself
+	floods    atomic.Bool // see poplist.List.CanFlood; audience sets it
+	look      chan struct{}
 
 	mu              sync.Mutex
 	askers, newPOPs map[string]bool // that wait for the table, and that have sent newEndKey
@@ -228,6 +229,20 @@ func (s *KeySharer) AwaitsTable() bool {
 	return true
 }
 
+// AwaitsMissedKeys is AwaitsTable for a process that has taken over in an upgrade. It has the table of the old process, but
+// neither has got the keys that other POPs have bound during the handover. A POP counts even if it is not listed as alive,
+// because the new process may not have found it yet.
+func (s *KeySharer) AwaitsMissedKeys() bool {
+	list := s.peers.POPs()
+	hasRunningPeer := len(list.Peers)+len(list.Missing) > len(list.Stopped)
+	mayLackAudience := list.IsLarge && !list.CanFlood() // beside POPs of 1.1
+	if s.hasAnswer.Load() || !hasRunningPeer || mayLackAudience {
+		return false
+	}
+	loops.Wake(s.look)
+	return true
+}
+
 // areAllNew reports whether no other POP can have more keys than it has sent.
 func (s *KeySharer) areAllNew() bool {
 	_, alive := s.audience()
@@ -249,8 +264,10 @@ func (s *KeySharer) Receive(peer, key string, body []byte) error {
 		s.note(s.askers, peer)
 	case newEndKey:
 		s.note(s.newPOPs, peer)
+		s.hasAnswer.Store(true)
 	case endKey:
 		s.hasTable.Store(true)
+		s.hasAnswer.Store(true)
 	}
 	now, merge := time.Now(), s.table.Merge
 	isFirstTable := strings.HasPrefix(key, partPrefix) && !s.hasTable.Load() // which the neighbours have

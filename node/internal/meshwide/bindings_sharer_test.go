@@ -238,6 +238,29 @@ func TestUpgradedPOPDoesNotWaitForATable(t *testing.T) {
 	})
 }
 
+func TestUpgradedPOPWaitsForMissedKeys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, inherited := newNetwork(t, "address", 16), newTable()
+		other := n.start("eu1")
+		if other.AwaitsMissedKeys() {
+			t.Error("a POP without peers waits")
+		}
+		other.change(func() { other.since, other.seemsDead = time.Time{}, true })
+		other.table.Bind(room(1), "", "web-2", time.Now())
+		inherited.Bind(room(0), "", "web-1", time.Now())
+		upgraded := n.startWith("us1", inherited)
+		time.Sleep(2 * time.Second)
+		if !upgraded.AwaitsMissedKeys() {
+			t.Error("it does not wait for a POP that it has yet to find")
+		}
+		other.change(func() { other.since, other.seemsDead = time.Now(), false })
+		time.Sleep(2 * time.Second)
+		if upgraded.AwaitsMissedKeys() || inherited.Get(room(1), time.Now()) != "web-2" {
+			t.Error("want it to have the missed key, and to wait no longer")
+		}
+	})
+}
+
 func TestKeysAreFloodedInALargeMesh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, "address", 2)

@@ -34,12 +34,15 @@ type Alerts interface {
 type Sessions interface {
 	// AwaitsTable reports whether this POP has yet to get them from the others.
 	AwaitsTable() bool
+	// AwaitsMissedKeys reports whether a process that has taken over has yet to get those from the time of the handover.
+	AwaitsMissedKeys() bool
 }
 
 // Readiness decides whether clients should come to this POP. It is safe for concurrent use.
 type Readiness struct {
 	db       *datalayer.Database
 	upgraded bool
+	started  time.Time
 
 	self     string // set by Watch, as the next five
 	pops     *pops.POPs
@@ -58,7 +61,7 @@ type Readiness struct {
 // New returns the readiness of a POP that starts. upgraded means that this process takes over from another one,
 // and continues its state.
 func New(db *datalayer.Database, upgraded bool) *Readiness {
-	return &Readiness{db: db, upgraded: upgraded, rowsSince: sync.OnceValue(time.Now), ready: make(chan struct{})}
+	return &Readiness{db: db, upgraded: upgraded, started: time.Now(), rowsSince: sync.OnceValue(time.Now), ready: make(chan struct{})}
 }
 
 // Watch sets further sources of reasons. self is the name of this POP. Call it before State, NotReady and Announce.
@@ -156,9 +159,12 @@ func (r *Readiness) AwaitedRows() []string {
 	}
 }
 
-// AwaitsSessions implements route.KeySource.
+// AwaitsSessions implements route.KeySource. A process that takes over stays ready meanwhile, because it has nearly all keys.
 func (r *Readiness) AwaitsSessions() bool {
-	return !r.upgraded && time.Since(r.rowsSince()) <= keyTimeout && r.sessions.AwaitsTable()
+	if r.upgraded {
+		return time.Since(r.started) <= keyTimeout && r.sessions.AwaitsMissedKeys()
+	}
+	return time.Since(r.rowsSince()) <= keyTimeout && r.sessions.AwaitsTable()
 }
 
 // waitingReason returns a reason while this POP waits for rows, private keys, the URLs of alerts or affinity keys.
