@@ -17,6 +17,7 @@ const (
 	dead         condition = "a dead POP"                  // the POP
 	listedFailed condition = "a POP that counts as failed" // the POP
 	lenderChange condition = "a new lender"                // the region in which a POP has ended, started or been upgraded
+	fewerPOPs    condition = "shares among fewer POPs"     // none; leases need six POPs, so it lasts until the sixth is back
 	upgrade      condition = "an upgrade"                  // none; it lasts until the old process has ended
 	backendOut   condition = "a backend that is out"       // the backend, which is drained, unregistered or crashed
 	firstMembers condition = "first members at once"       // the room
@@ -77,6 +78,8 @@ func (h history) excuseLoad(b *backend, at time.Time, requests []*request) strin
 		return "a connection that was closing"
 	case load <= limit:
 		return "POPs that ask at once"
+	case load == b.app.hard+1 && h.count(fewerPOPs, at, lenderTime) > 0:
+		return string(fewerPOPs)
 	case load <= limit+lenders:
 		return string(lenderChange)
 	case load <= limit+lenders+upgrades:

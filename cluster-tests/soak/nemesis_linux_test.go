@@ -120,6 +120,7 @@ func (n *nemesis) kill() func() {
 	p := n.takePOP(n.veteran)
 	n.logf("kill %s", p.name)
 	endDeath, endChange := n.beginPeriod(dead, p.name), n.beginPeriod(lenderChange, p.region)
+	n.whenWhole = append(n.whenWhole, n.beginPeriod(fewerPOPs, ""))
 	p.Kill(n.t)
 	return func() {
 		endDeath()
@@ -132,6 +133,7 @@ func (n *nemesis) restart() func() {
 	p := n.takePOP(n.veteran)
 	n.logf("stop %s", p.name)
 	endChange := n.beginPeriod(lenderChange, p.region)
+	n.whenWhole = append(n.whenWhole, n.beginPeriod(fewerPOPs, ""))
 	p.Signal(n.t, syscall.SIGTERM)
 	return func() {
 		if code := p.Wait(n.t, harness.WaitTimeout); code != 0 {
