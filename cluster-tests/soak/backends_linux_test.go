@@ -83,6 +83,9 @@ func (b *backend) startAgent() {
 // ServeHTTP works for the time in the parameter "work", or until the connection ends. For a room, it sends an event
 // stream meanwhile.
 func (b *backend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.Header.Get("Edgeproxy-Check") != "" { // a POP's probe is a health check, so it takes no slot
+		return
+	}
 	_, _ = io.Copy(io.Discard, r.Body) // only then does the server notice the end of the connection
 	query := r.URL.Query()
 	if r.Method == http.MethodPost && b.soak.journal.addPOST(query.Get("id")) {
