@@ -59,7 +59,7 @@ type KeySharer struct {
 	fanoutLimit int
 
 	hasTable  atomic.Bool // a POP has sent its table, or there was none to wait for
-	hasAnswer atomic.Bool // a POP has sent its table to this process, even one that may lack keys itself
+	hasAnswer atomic.Bool // a POP has sent its table to this process, and not only to the one before
 	floods    atomic.Bool // see poplist.List.CanFlood; audience sets it
 	look      chan struct{}
 
@@ -233,10 +233,14 @@ func (s *KeySharer) AwaitsTable() bool {
 // neither has got the keys that other POPs have bound during the handover. A POP counts even if it is not listed as alive,
 // because the new process may not have found it yet.
 func (s *KeySharer) AwaitsMissedKeys() bool {
+	if s.hasAnswer.Load() {
+		return false
+	}
 	list := s.peers.POPs()
 	hasRunningPeer := len(list.Peers)+len(list.Missing) > len(list.Stopped)
 	mayLackAudience := list.IsLarge && !list.CanFlood() // beside POPs of 1.1
-	if s.hasAnswer.Load() || !hasRunningPeer || mayLackAudience {
+	knowsAllAreNew := len(list.Alive) > 0 && s.areAllNew()
+	if !hasRunningPeer || mayLackAudience || knowsAllAreNew {
 		return false
 	}
 	loops.Wake(s.look)
@@ -264,7 +268,6 @@ func (s *KeySharer) Receive(peer, key string, body []byte) error {
 		s.note(s.askers, peer)
 	case newEndKey:
 		s.note(s.newPOPs, peer)
-		s.hasAnswer.Store(true)
 	case endKey:
 		s.hasTable.Store(true)
 		s.hasAnswer.Store(true)

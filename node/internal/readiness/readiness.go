@@ -42,7 +42,7 @@ type Sessions interface {
 type Readiness struct {
 	db       *datalayer.Database
 	upgraded bool
-	started  time.Time
+	wasAlone bool // see InheritAlone
 
 	self     string // set by Watch, as the next five
 	pops     *pops.POPs
@@ -61,7 +61,7 @@ type Readiness struct {
 // New returns the readiness of a POP that starts. upgraded means that this process takes over from another one,
 // and continues its state.
 func New(db *datalayer.Database, upgraded bool) *Readiness {
-	return &Readiness{db: db, upgraded: upgraded, started: time.Now(), rowsSince: sync.OnceValue(time.Now), ready: make(chan struct{})}
+	return &Readiness{db: db, upgraded: upgraded, rowsSince: sync.OnceValue(time.Now), ready: make(chan struct{})}
 }
 
 // Watch sets further sources of reasons. self is the name of this POP. Call it before State, NotReady and Announce.
@@ -159,12 +159,19 @@ func (r *Readiness) AwaitedRows() []string {
 	}
 }
 
+// InheritAlone records whether no other POP has answered the old process. Then no key of theirs is worth a wait.
+// Call it before AwaitsSessions.
+func (r *Readiness) InheritAlone(wasAlone bool) { r.wasAlone = wasAlone }
+
 // AwaitsSessions implements route.KeySource. A process that takes over stays ready meanwhile, because it has nearly all keys.
 func (r *Readiness) AwaitsSessions() bool {
-	if r.upgraded {
-		return time.Since(r.started) <= keyTimeout && r.sessions.AwaitsMissedKeys()
+	switch {
+	case time.Since(r.rowsSince()) > keyTimeout:
+		return false
+	case r.upgraded:
+		return !r.wasAlone && r.sessions.AwaitsMissedKeys()
 	}
-	return time.Since(r.rowsSince()) <= keyTimeout && r.sessions.AwaitsTable()
+	return r.sessions.AwaitsTable()
 }
 
 // waitingReason returns a reason while this POP waits for rows, private keys, the URLs of alerts or affinity keys.
@@ -178,7 +185,7 @@ func (r *Readiness) waitingReason() []string {
 		}
 	}
 	switch {
-	case r.upgraded || time.Since(r.rowsSince()) > keyTimeout:
+	case time.Since(r.rowsSince()) > keyTimeout, r.upgraded: // in this order, because the first call starts the time
 	case r.awaitsKeys():
 		return []string{"waiting for the private keys of the ACME certificates"}
 	case r.alerts.AwaitsURLs():

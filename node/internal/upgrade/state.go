@@ -42,6 +42,8 @@ type State struct {
 
 	SilentWays []string `json:"silent_ways,omitempty"` // POPs and regions that have backends and do not answer; 1.1 sends none
 
+	WasAlone bool `json:"was_alone,omitempty"` // no other POP answers; 1.1 sends none
+
 	Outliers []outlier.Saved `json:"outliers,omitempty"`
 
 	Bans []ratelimit.Report `json:"-"` // they travel in a file, see ReadBans
