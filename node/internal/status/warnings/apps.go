@@ -6,7 +6,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
@@ -66,14 +65,15 @@ func losses(v *view) (all []api.Warning) {
 }
 
 func backendsDown(v *view) (all []api.Warning) {
-	changes := sync.OnceValue(func() []history.Change { return v.POP.Changes(v.now.Add(-24 * time.Hour)) })
+	changes := sync.OnceValue(func() []history.Change { return v.POP.Changes(v.now.Add(-citesChangeFor - maxCheckDelay)) })
 	for app, a := range v.Health.Apps(v.now) {
 		if isReportedAsEjected := a.Serving > 0 && len(a.Down) == v.countOutliers(app); len(a.Down) == 0 || isReportedAsEjected {
 			continue
 		}
 		name := cmp.Or(app, "(no app)")
 		w := api.Warning{App: app, Since: a.Since, Text: fmt.Sprintf("%s: %d of %d backends cannot serve: %s", name, len(a.Down), a.Serving+len(a.Down), Names(a.Down))}
-		if b, exists := v.snap.Backend(a.First); exists && a.Serving > 0 { // otherwise the warning about losses has the change
+		isRecent := v.now.Sub(a.Since) < citesChangeFor
+		if b, exists := v.snap.Backend(a.First); exists && isRecent && a.Serving > 0 { // otherwise the warning about losses has the change
 			if change, undo := lastChangeOfBackend(b, a.Since, changes()); change != "" {
 				w.Text += "; " + b.ID + " went down at " + human.Time(a.Since) + change
 				w.Command = strings.TrimSpace("edgeproxy backend list\n" + undo)

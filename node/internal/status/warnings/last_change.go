@@ -17,6 +17,9 @@ import (
 // maxCheckDelay is the longest time between the change of a backend and a failure of its checks that cites the change.
 const maxCheckDelay = time.Minute
 
+// citesChangeFor is how long the warning about a backend that is down cites a change. Meanwhile, each update reads the history.
+const citesChangeFor = time.Hour
+
 // lastChange cites the last change that concerns an app's clients in the day before t. Without one it returns "".
 func lastChange(v *view, app string, t time.Time) (clause, undo string) {
 	apps := append(dispatch.Senders(v.snap, app), app)

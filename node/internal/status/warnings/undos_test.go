@@ -34,11 +34,12 @@ func TestUndoIsLeftOutIfAnotherOfTheOutageContainsIt(t *testing.T) {
 }
 
 func TestBackendThatWentDownCitesItsLastChange(t *testing.T) {
+	downAt := time.Now().UTC().Truncate(time.Second)
 	change := func(id, backend string, second int64, existed bool) history.Change {
 		rows := []history.Row{{Table: "backends", Key: crdt.TextValue(backend), Existed: existed}}
-		return history.Change{ID: id, At: 1e12 + second*1e3, Rows: rows, Complete: true}
+		return history.Change{ID: id, At: downAt.UnixMilli() + second*1e3, Rows: rows, Complete: true}
 	}
-	const cited = "web: 1 of 2 backends cannot serve: a (down); a went down at 2001-09-09 01:46:40 UTC, 3s after the change eu:2"
+	cited := "web: 1 of 2 backends cannot serve: a (down); a went down at " + downAt.Format(time.DateTime) + " UTC, 3s after the change eu:2"
 	for name, changes := range map[string][]history.Change{
 		"shortly before": {change("eu:3", "b", -1, true), change("eu:2", "a", -3, true)},
 		"long before":    {change("eu:2", "a", -600, true)},
@@ -49,7 +50,7 @@ func TestBackendThatWentDownCitesItsLastChange(t *testing.T) {
 		us.addBackend("a", "web")
 		us.addBackend("b", "web")
 		us.changes = changes
-		us.apps = map[string]monitor.App{"web": {Serving: 1, Down: []string{"a (down)"}, Since: time.Unix(1e9, 0).UTC(), First: "a"}}
+		us.apps = map[string]monitor.App{"web": {Serving: 1, Down: []string{"a (down)"}, Since: downAt, First: "a"}}
 		text, command := "web: 1 of 2 backends cannot serve: a (down)", "edgeproxy backend list"
 		if name == "shortly before" {
 			text, command = cited, command+"\nedgeproxy undo eu:2  # if that change is the cause"
