@@ -283,9 +283,11 @@ func (p *Plan) ChangesSite() bool {
 	if p.IsNew || p.request.Stateless == nil {
 		return false
 	}
-	ttl := p.Site.AffinityTTL
-	isStateless := p.Site.Retry && ttl != nil && *ttl == 0
-	return isStateless != *p.request.Stateless
+	lacksAffinity := p.Site.AffinityTTL != nil && *p.Site.AffinityTTL == 0
+	if p.request.isStateless() {
+		return !lacksAffinity || !p.Site.Retry
+	}
+	return lacksAffinity // any other TTL is the operator's own
 }
 
 // URL returns where clients reach the site. Without a host name it has an address of the POP.
