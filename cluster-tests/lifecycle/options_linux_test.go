@@ -66,6 +66,7 @@ var optionChanges = []optionChange{
 	{flag: "reuse", to: "never", back: "", apps: httpApps},
 	{flag: "answer-timeout", to: "1m", back: "0", apps: httpApps},
 	{flag: "retry", to: "true", back: "false", apps: httpApps},
+	{flag: "stateless", to: "true", back: "false", apps: httpApps},
 	{flag: "long-jobs", to: "true", back: "false", apps: httpApps},
 	{flag: "regional-queues", to: "true", back: "false", apps: httpApps},
 	{flag: "queue-timeout", to: "30s", back: "0", apps: httpApps},
