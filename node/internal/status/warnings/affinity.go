@@ -43,7 +43,8 @@ func UnlearnedKeys(snap *mesh.Snapshot, app string, set api.ServicePatch) []stri
 	s := snap.Service(app)
 	source, _ := mesh.ParseKeySource(s.AffinityKey) // package mesh has checked it
 	mayBeAssigned := source.Kind == mesh.KeyHeader || source.Kind == mesh.KeyCookie
-	if !mayBeAssigned || !hasNoTTL(&s) || set.AffinityKey == nil && set.AffinityTTL == nil && !setsStateless(set) {
+	changesAffinity := set.AffinityKey != nil || set.AffinityTTL != nil || setsStateless(set)
+	if !mayBeAssigned || !hasNoTTL(&s) || !changesAffinity {
 		return nil
 	}
 	return []string{fmt.Sprintf("with an affinity TTL of 0, the POPs cannot learn a key that the app assigns, so its client may reach another backend; "+
@@ -52,7 +53,10 @@ func UnlearnedKeys(snap *mesh.Snapshot, app string, set api.ServicePatch) []stri
 
 // IgnoredAffinity returns a note if a change sets an affinity TTL or key that does not apply at the listener.
 func (d DefaultListener) IgnoredAffinity(snap *mesh.Snapshot, app string, set api.ServicePatch) []string {
-	setsTTL := set.AffinityTTL != nil && *set.AffinityTTL >= 0 || set.AffinityTTL == nil && setsStateless(set)
+	setsTTL := setsStateless(set)
+	if set.AffinityTTL != nil { // it overrides --stateless
+		setsTTL = *set.AffinityTTL >= 0
+	}
 	setsKey := set.AffinityKey != nil && snap.Service(app).AffinityKey != ""
 	subject := "--affinity-ttl has"
 	switch {
