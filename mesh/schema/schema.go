@@ -156,6 +156,18 @@ func (all Tables) Get(name string) *Table {
 	return nil
 }
 
+// Owner returns the table and the key of the row that a row extends or is an option of. For any other row it returns its arguments.
+func (all Tables) Owner(table, key string) (ownerTable, ownerKey string) {
+	if table == "options" {
+		ownerTable, ownerKey, _ = CutOptionID(key)
+		return ownerTable, ownerKey
+	}
+	if t := all.Get(table); t != nil && t.Extends != "" {
+		return t.Extends, key
+	}
+	return table, key
+}
+
 // Settings returns all that an operator can set for a row of a table: its columns, those of the tables that
 // extend it, and its options. Keys are not among them.
 func (all Tables) Settings(name string) []Column {

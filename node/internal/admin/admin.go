@@ -122,22 +122,21 @@ func (a *Admin) Services(context.Context) ([]api.Service, error) {
 func (a *Admin) SetService(ctx context.Context, app string, set api.ServicePatch) (api.Service, error) {
 	effects := a.watch(effects.Change{NamesPlaces: true})
 	s, err := a.services().Set(ctx, app, set, a.reserved())
-	if err == nil {
-		s.Warnings, s.Notes = effects()
-		s.Warnings = append(s.Warnings, warnings.IneffectiveSwitches(a.router.Snapshot(), app, set)...)
-		s.Warnings = append(s.Warnings, warnings.StatelessConflicts(a.router.Snapshot(), app, set)...)
-		s.Notes = append(s.Notes, warnings.StatelessInVain(a.router.Snapshot(), app, set)...)
-		s.Notes = append(s.Notes, a.listener().IgnoredAffinity(a.router.Snapshot(), app, set)...)
-		s.Notes = append(s.Notes, warnings.UnlearnedKeys(a.router.Snapshot(), app, set)...)
-		s.Reach = a.listener().Reach(a.router.Snapshot(), app)
-		s.NeedsDefault = a.listener().Omits(a.router.Snapshot(), app)
-		s.AtDefault = a.listener().Serves(a.router.Snapshot(), app)
+	if err != nil {
+		return s, err
 	}
-	if err == nil && set.Website != nil && *set.Website {
-		s.Warnings = append(s.Warnings, warnings.WebsiteAdvice(a.router.Snapshot(), app)...)
+	s.Warnings, s.Notes = effects()
+	snap, listener := a.router.Snapshot(), a.listener()
+	expanded := services.WithDefaults(set, snap.Service(app), false) // routes matter only for --retry, which no note reads
+	s.Warnings = slices.Concat(s.Warnings, warnings.IneffectiveSwitches(snap, app, set), warnings.StatelessConflicts(snap, app, set))
+	s.Notes = slices.Concat(s.Notes, warnings.StatelessInVain(snap, app, set),
+		listener.IgnoredAffinity(snap, app, expanded), warnings.UnlearnedKeys(snap, app, expanded))
+	s.Reach, s.NeedsDefault, s.AtDefault = listener.Reach(snap, app), listener.Omits(snap, app), listener.Serves(snap, app)
+	if set.Website != nil && *set.Website {
+		s.Warnings = append(s.Warnings, warnings.WebsiteAdvice(snap, app)...)
 		s.Notes = slices.DeleteFunc(s.Notes, func(note string) bool { return slices.Contains(s.Warnings, note) })
 	}
-	return s, err
+	return s, nil
 }
 
 func (a *Admin) reserved() map[string]string {

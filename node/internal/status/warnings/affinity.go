@@ -39,11 +39,12 @@ func keysNotMeshWide(v *view) []api.Warning {
 func hasNoTTL(s *mesh.Service) bool { return s.AffinityTTL != nil && *s.AffinityTTL == 0 }
 
 // UnlearnedKeys returns a note if a change leaves a service unable to bind the keys that its app assigns.
+// The short forms in set must be expanded.
 func UnlearnedKeys(snap *mesh.Snapshot, app string, set api.ServicePatch) []string {
 	s := snap.Service(app)
 	source, _ := mesh.ParseKeySource(s.AffinityKey) // package mesh has checked it
 	mayBeAssigned := source.Kind == mesh.KeyHeader || source.Kind == mesh.KeyCookie
-	changesAffinity := set.AffinityKey != nil || set.AffinityTTL != nil || setsStateless(set)
+	changesAffinity := set.AffinityKey != nil || set.AffinityTTL != nil
 	if !mayBeAssigned || !hasNoTTL(&s) || !changesAffinity {
 		return nil
 	}
@@ -52,11 +53,9 @@ func UnlearnedKeys(snap *mesh.Snapshot, app string, set api.ServicePatch) []stri
 }
 
 // IgnoredAffinity returns a note if a change sets an affinity TTL or key that does not apply at the listener.
+// The short forms in set must be expanded.
 func (d DefaultListener) IgnoredAffinity(snap *mesh.Snapshot, app string, set api.ServicePatch) []string {
-	setsTTL := setsStateless(set)
-	if set.AffinityTTL != nil { // it overrides --stateless
-		setsTTL = *set.AffinityTTL >= 0
-	}
+	setsTTL := set.AffinityTTL != nil && *set.AffinityTTL >= 0
 	setsKey := set.AffinityKey != nil && snap.Service(app).AffinityKey != ""
 	subject := "--affinity-ttl has"
 	switch {

@@ -11,7 +11,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt/history"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
-	"github.com/edgeproxy/edgeproxy/mesh/schema"
 )
 
 // maxCheckDelay is the longest time between the change of a backend and a failure of its checks that cites the change.
@@ -39,14 +38,15 @@ func lastChange(v *view, app string, t time.Time) (clause, undo string) {
 	return "", ""
 }
 
-// lastChangeOfBackend cites the last change of a backend's row, if it came shortly before t. Otherwise it returns "",
-// as it does for the change that has added the backend. changes has the latest first.
+// lastChangeOfBackend cites the last change that can have failed a backend's checks, if it came shortly before t. Otherwise
+// it returns "", as it does for the change that has added the backend. changes has the latest first.
 func lastChangeOfBackend(b *mesh.Backend, t time.Time, changes []history.Change) (clause, undo string) {
 	isOfBackend := func(r history.Row) bool {
 		table, key := ownerOf(r)
 		return table == "backends" && key == cmp.Or(b.Row, b.ID)
 	}
-	i := slices.IndexFunc(changes, func(c history.Change) bool { return slices.ContainsFunc(c.Rows, isOfBackend) })
+	isSuspect := func(r history.Row) bool { return isOfBackend(r) && !isHarmless(r) }
+	i := slices.IndexFunc(changes, func(c history.Change) bool { return slices.ContainsFunc(c.Rows, isSuspect) })
 	if i < 0 {
 		return "", ""
 	}
@@ -56,6 +56,15 @@ func lastChangeOfBackend(b *mesh.Backend, t time.Time, changes []history.Change)
 		return "", ""
 	}
 	return cite(c, t, changes)
+}
+
+// harmlessColumns are the columns of a backend that its checks do not depend on.
+var harmlessColumns = []string{"weight", "soft_limit", "hard_limit", "country"}
+
+// isHarmless reports whether a change of a backend's row is known to affect only harmlessColumns.
+func isHarmless(r history.Row) bool {
+	canFailChecks := func(c history.Cell) bool { return !slices.Contains(harmlessColumns, c.Column) }
+	return len(r.Cells) > 0 && !slices.ContainsFunc(r.Cells, canFailChecks)
 }
 
 // precedes reports whether a change was made before t, which may be rounded down and one tick old.
@@ -112,12 +121,6 @@ func concerns(snap *mesh.Snapshot, r history.Row, apps []string) bool {
 
 // ownerOf returns the table and the key of the row that r extends or is an option of, or else those of r.
 func ownerOf(r history.Row) (table, key string) {
-	table = r.Table
 	key, _ = r.Key.Any().(string)
-	if table == "options" {
-		table, key, _ = schema.CutOptionID(key)
-	} else if t := mesh.Tables.Get(table); t != nil && t.Extends != "" {
-		table = t.Extends
-	}
-	return table, key
+	return mesh.Tables.Owner(r.Table, key)
 }

@@ -9,8 +9,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 )
 
-func setsStateless(set api.ServicePatch) bool { return set.Stateless != nil && *set.Stateless }
-
 // StatelessConflicts returns a warning if a change with --stateless leaves a service with sticky sessions, or if one with
 // --stateless=false leaves it with the --retry of a site.
 func StatelessConflicts(snap *mesh.Snapshot, app string, set api.ServicePatch) []string {
@@ -41,7 +39,7 @@ func StatelessConflicts(snap *mesh.Snapshot, app string, set api.ServicePatch) [
 
 // StatelessInVain returns a note if a change with --stateless has no effect, or could not set --retry.
 func StatelessInVain(snap *mesh.Snapshot, app string, set api.ServicePatch) []string {
-	if !setsStateless(set) {
+	if set.Stateless == nil || !*set.Stateless {
 		return nil
 	}
 	s, sender := snap.Service(app), snap.NamedBy[app]

@@ -8,7 +8,7 @@ import (
 )
 
 // omitContainedUndos removes each undo command that another one of the same group contains, so that the operator
-// need not choose between them.
+// need not choose between them. It reads the commands' text, because the warnings of other POPs have nothing else.
 func omitContainedUndos(all []api.Warning) {
 	undos := map[string][]string{} // by group
 	for _, w := range all {

@@ -39,12 +39,19 @@ func TestBackendThatWentDownCitesItsLastChange(t *testing.T) {
 		rows := []history.Row{{Table: "backends", Key: crdt.TextValue(backend), Existed: existed}}
 		return history.Change{ID: id, At: downAt.UnixMilli() + second*1e3, Rows: rows, Complete: true}
 	}
+	changeOf := func(id, column string, second int64) history.Change {
+		c := change(id, "a", second, true)
+		c.Rows[0].Cells = []history.Cell{{Column: column, New: crdt.IntValue(81)}}
+		return c
+	}
 	cited := "web: 1 of 2 backends cannot serve: a (down); a went down at " + downAt.Format(time.DateTime) + " UTC, 3s after the change eu:2"
 	for name, changes := range map[string][]history.Change{
 		"shortly before": {change("eu:3", "b", -1, true), change("eu:2", "a", -3, true)},
 		"long before":    {change("eu:2", "a", -600, true)},
 		"changed since":  {change("eu:3", "a", 9, true), change("eu:2", "a", -3, true)},
 		"added":          {change("eu:2", "a", -3, false)},
+		"harmless":       {changeOf("eu:2", "weight", -3)},
+		"then harmless":  {changeOf("eu:3", "hard_limit", -1), changeOf("eu:2", "port", -3)},
 	} {
 		us, _ := twoPOPs()
 		us.addBackend("a", "web")
@@ -52,7 +59,7 @@ func TestBackendThatWentDownCitesItsLastChange(t *testing.T) {
 		us.changes = changes
 		us.apps = map[string]monitor.App{"web": {Serving: 1, Down: []string{"a (down)"}, Since: downAt, First: "a"}}
 		text, command := "web: 1 of 2 backends cannot serve: a (down)", "edgeproxy backend list"
-		if name == "shortly before" {
+		if name == "shortly before" || name == "then harmless" {
 			text, command = cited, command+"\nedgeproxy undo eu:2  # if that change is the cause"
 		}
 		if w := us.list()[0]; w.Text != text || w.Command != command {
