@@ -2,7 +2,9 @@ package backends
 
 import (
 	"testing"
+	"time"
 
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
@@ -25,4 +27,22 @@ func TestUpgradedPOPAwaitsMissedKeys(t *testing.T) {
 	}
 	m.network.Heal(t)
 	missed.expectAt(t, m.POPs[0])
+}
+
+func TestUpgradedPOPAwaitsNoKeysOfADeadPeer(t *testing.T) {
+	needs.Declare(t, needs.Root)
+	m := planKeyMesh(t, 2)
+	m.start(t, 2)
+	s := m.addService(t, "shop", "header:Session", "--http")
+	s.addBackends(t, "shop", 1, 2)
+	upgraded, dead := m.POPs[0], m.POPs[1]
+	dead.Kill(t)
+	harness.Eventually(t, harness.WaitTimeout, func() error { return upgraded.CheckMember(dead.Node, "failed") })
+
+	upgraded.Upgrade(t)
+	began := time.Now()
+	s.backendOf(t, upgraded, newSecret())
+	if waited := time.Since(began); waited > 4*time.Second { // the wait for keys has 10 s
+		t.Errorf("a new key has waited %s", waited)
+	}
 }
