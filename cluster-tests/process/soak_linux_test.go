@@ -129,14 +129,9 @@ func (h resourceUse) String() string {
 
 // resourceUseOf returns the resource use of the POP's process. It asks the POP for
 // the number of goroutines, which needs an API token.
-func resourceUseOf(t testing.TB, p *harness.POP) (h resourceUse) {
+func resourceUseOf(t testing.TB, p *harness.POP) resourceUse {
 	t.Helper()
-	h.memory, h.descriptors = p.ResidentMemory(t), p.Descriptors(t)
-	body := p.MustRequest(t, "GET", "/debug/pprof/goroutine?debug=1", "").Body
-	if _, err := fmt.Sscanf(body, "goroutine profile: total %d", &h.goroutines); err != nil {
-		t.Fatalf("number of goroutines in %.100q: %v", body, err)
-	}
-	return h
+	return resourceUse{p.ResidentMemory(t), p.Descriptors(t), p.Goroutines(t)}
 }
 
 // medianUse returns the median of each figure.

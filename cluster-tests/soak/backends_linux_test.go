@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
 )
 
 // backend is a web server with an agent. Only those of the app jobs sleep.
@@ -22,6 +23,7 @@ type backend struct {
 	soak       *soak
 	app        *app
 	region     string
+	isPrivate  bool // only the POPs of its region connect to it
 	agent      *harness.Agent
 	agentFlags []string
 
@@ -38,6 +40,9 @@ type request struct {
 
 func (r *request) String() string { return fmt.Sprint(clock(r.arrived), " by ", r.pops) }
 
+// lastPOP returns the POP that has taken the request's slot.
+func (r *request) lastPOP() string { return r.pops[1] }
+
 func (r *request) wasClosedBy(t time.Time) bool {
 	closed := r.closed.Load()
 	return closed != nil && closed.Before(t)
@@ -47,6 +52,7 @@ func (r *request) wasClosedBy(t time.Time) bool {
 func (s *soak) addBackend(a *app, region string, agentFlags ...string) {
 	id := fmt.Sprintf("%s-%s-%d", a.name, region, len(s.backends)+1)
 	b := &backend{Sleeper: harness.NewSleeper(s.t, id, s.network.Host), soak: s, app: a, region: region}
+	b.isPrivate = slices.Contains(agentFlags, "--private")
 	b.Handler, b.OnStopCommand = b, b.noteStopCommand
 	var near, far []string
 	for _, p := range s.pops {
@@ -83,7 +89,7 @@ func (b *backend) startAgent() {
 // ServeHTTP works for the time in the parameter "work", or until the connection ends. For a room, it sends an event
 // stream meanwhile.
 func (b *backend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if r.Header.Get("Edgeproxy-Check") != "" { // a POP's probe is a health check, so it takes no slot
+	if r.Header.Get(httpmsg.CheckHeader) != "" { // a POP's probe is a health check, so it takes no slot
 		return
 	}
 	_, _ = io.Copy(io.Discard, r.Body) // only then does the server notice the end of the connection
@@ -156,12 +162,24 @@ func (b *backend) noteStopCommand() {
 	}
 }
 
-// popAt returns the name of the POP that has the address of a connection's end.
+// popAt returns the name of the POP that has the address of a connection's end. Only POPs connect to the backends.
 func (s *soak) popAt(addr string) string {
 	for _, p := range s.pops {
 		if strings.HasPrefix(addr, p.host+":") {
 			return p.name
 		}
 	}
-	return addr
+	s.t.Errorf("a backend has a connection from %s, which is no POP", addr)
+	return ""
+}
+
+// gatewaysOf returns the POPs through which the others reach a private backend. It returns nil for other backends.
+func (s *soak) gatewaysOf(id string) (names []string) {
+	b := s.backends[slices.IndexFunc(s.backends, func(b *backend) bool { return b.ID == id })]
+	for _, p := range s.pops {
+		if b.isPrivate && p.region == b.region {
+			names = append(names, p.name)
+		}
+	}
+	return names
 }

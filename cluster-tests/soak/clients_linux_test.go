@@ -105,6 +105,7 @@ func (s *soak) probe(ctx context.Context, p *pop) {
 		members, _ := harness.GetJSON[[]api.Member](p.POP, "members") // none after an error
 		if gap := time.Since(last); gap > stallTime {
 			s.journal.addPeriod(stall, p.name, last)
+			s.journal.addPeriod(lenderChange, p.region, last)
 			s.logf("  %s has stalled for %.1f s", p.name, gap.Seconds())
 		}
 		for _, m := range members {

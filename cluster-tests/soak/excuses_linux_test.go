@@ -16,11 +16,13 @@ const (
 	stall        condition = "a stalled POP"               // the POP, which the nemesis or a busy machine has stopped
 	dead         condition = "a dead POP"                  // the POP
 	listedFailed condition = "a POP that counts as failed" // the POP
-	lenderChange condition = "a new lender"                // the region in which a POP has ended, started or been upgraded
+	lenderChange condition = "a new lender"                // the region in which a POP has ended, started or stalled
 	fewerPOPs    condition = "shares among fewer POPs"     // none; leases need six POPs, so it lasts until the sixth is back
+	sixthPOP     condition = "a sixth POP"                 // none; the POPs go from shares to leases, each when it hears of that POP
 	upgrade      condition = "an upgrade"                  // none; it lasts until the old process has ended
-	backendOut   condition = "a backend that is out"       // the backend, which is drained, unregistered or crashed
+	backendOut   condition = "a backend that is out"       // the backend, while it is unregistered or crashed, or its drain begins
 	firstMembers condition = "first members at once"       // the room
+	opening      condition = "a room opened in an upgrade" // the room, while its first member joins
 )
 
 // These times are from the manual.
@@ -28,7 +30,11 @@ const (
 	stallTime  = 1500 * time.Millisecond // a POP that stalls for longer can exceed a limit
 	lenderTime = 5 * time.Second         // POPs give a lender up after 1.5 s, and the next one is new for 3.5 s
 	healTime   = 15 * time.Second        // a split room is whole again
+	lateTime   = 3 * time.Second         // a binding travels in an upgrade
 )
+
+// sameMoment is the time in which two POPs may not know of each other's request: two of the longest round trips.
+const sameMoment = 440 * time.Millisecond
 
 type period struct {
 	condition condition
@@ -61,59 +67,76 @@ func (h history) seconds(c condition, since time.Time) (n int) {
 // excuseLoad returns why a backend may have had these requests at once. See "How exact a limit is" in
 // docs/reference/hard-limits.md. The limits are so low that a fifth, or a POP's equal share, is one slot.
 func (h history) excuseLoad(b *backend, at time.Time, requests []*request) string {
-	load := 0
+	// The backend notices a close a little late.
+	requests = slices.DeleteFunc(slices.Clone(requests), func(r *request) bool { return r.wasClosedBy(at.Add(stallTime)) })
+	var pops []string
 	for _, r := range requests {
-		if !r.wasClosedBy(at.Add(stallTime)) { // the backend notices a close a little late
-			load++
-		}
+		pops = append(pops, r.pops...)
 	}
-	askedAtOnce, lenders := 1, 0
+	askedAtOnce, lenders, switches := 0, 0, 0
+	usesShares := !b.app.hasLeases || h.count(fewerPOPs, at, lenderTime) > 0
+	if usesShares && haveComeAtOnce(requests, at) {
+		askedAtOnce = 1
+	}
 	if b.app.hasLeases {
-		askedAtOnce, lenders = 0, h.count(lenderChange, at, lenderTime, b.region)
+		lenders, switches = h.count(lenderChange, at, lenderTime, b.region), min(1, h.count(sixthPOP, at, lenderTime))
 	}
-	upgrades := h.count(upgrade, at, 0)
-	limit := b.app.hard + askedAtOnce
+	load, limit, upgrades := len(requests), b.app.hard+askedAtOnce, h.count(upgrade, at, 0)
 	switch {
 	case load <= b.app.hard:
 		return "a connection that was closing"
 	case load <= limit:
 		return "POPs that ask at once"
-	case load == b.app.hard+1 && h.count(fewerPOPs, at, lenderTime) > 0:
-		return string(fewerPOPs)
 	case load <= limit+lenders:
 		return string(lenderChange)
-	case load <= limit+lenders+upgrades:
+	case load <= limit+lenders+switches:
+		return string(sixthPOP)
+	case load <= limit+lenders+switches+upgrades:
 		return string(upgrade)
-	case load <= 2*(limit+lenders+upgrades) && h.count(partition, at, lenderTime) > 0:
+	case load <= 2*(limit+lenders+switches+upgrades) && h.count(partition, at, lenderTime) > 0:
 		return string(partition)
-	case h.count(stall, at, lenderTime) > 0:
+	case h.count(stall, at, lenderTime, pops...) > 0:
 		return string(stall)
 	}
 	return ""
 }
 
-// excuseSplit returns why a room may have been split between backends for a time. Each second needs a cause. See "When a
-// room can split" in docs/reference/affinity-keys.md. The end, start or upgrade of a POP is none.
-func (h history) excuseSplit(room string, backends []string, from, to time.Time) string {
+// haveComeAtOnce reports whether two POPs have sent one of the requests each in the moment before a time.
+func haveComeAtOnce(requests []*request, at time.Time) bool {
+	pops := map[string]bool{}
+	for _, r := range requests {
+		if at.Sub(r.arrived) <= sameMoment {
+			pops[r.lastPOP()] = true
+		}
+	}
+	return len(pops) > 1
+}
+
+// excuseSplit returns why a room may have been split until a time. Each second needs a cause. See "When a room can
+// split" in docs/reference/affinity-keys.md. The end or start of a POP is none. A member at an old process needs no
+// rule of its own: that process ends within healTime of the cause that has moved the key.
+func (h history) excuseSplit(room string, s *split, to time.Time) string {
 	causeAt := func(at time.Time) condition {
 		switch {
 		case h.count(firstMembers, at, healTime, room) > 0:
 			return firstMembers
-		case h.count(backendOut, at, healTime, backends...) > 0:
+		case h.count(opening, at, 2*lateTime, room) > 0 && h.count(upgrade, at, lateTime) > 0:
+			return opening
+		case h.count(backendOut, at, healTime, s.backends...) > 0:
 			return backendOut
 		case h.count(partition, at, healTime) > 0:
 			return partition
-		case h.count(stall, at, healTime) > 0:
+		case h.count(stall, at, healTime, s.pops...) > 0:
 			return stall
 		}
 		return ""
 	}
-	for at := to; at.After(from); at = at.Add(-time.Second) {
+	for at := to; at.After(s.since); at = at.Add(-time.Second) {
 		if causeAt(at) == "" {
 			return ""
 		}
 	}
-	return string(causeAt(from))
+	return string(causeAt(s.since))
 }
 
 // excuseStop returns why a stop command may have hit a job. See "When a backend stops" in docs/reference/sleep.md.

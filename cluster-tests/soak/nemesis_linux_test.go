@@ -116,15 +116,30 @@ func (n *nemesis) beginPeriod(c condition, subject string) (end func()) {
 	return func() { n.journal.addPeriod(c, subject, from) }
 }
 
+// noteEvent notes a period without a length.
+func (n *nemesis) noteEvent(c condition, subject string) { n.journal.addPeriod(c, subject, time.Now()) }
+
+// afterExit calls f when a process has ended, and then closes the channel.
+func (n *nemesis) afterExit(pid int, f func()) <-chan struct{} {
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		for harness.IsRunning(pid) && pause(n.t.Context(), 100*time.Millisecond) {
+		}
+		f()
+	}()
+	return done
+}
+
 func (n *nemesis) kill() func() {
 	p := n.takePOP(n.veteran)
 	n.logf("kill %s", p.name)
-	endDeath, endChange := n.beginPeriod(dead, p.name), n.beginPeriod(lenderChange, p.region)
+	endDeath := n.beginPeriod(dead, p.name)
 	n.whenWhole = append(n.whenWhole, n.beginPeriod(fewerPOPs, ""))
 	p.Kill(n.t)
+	n.noteEvent(lenderChange, p.region)
 	return func() {
 		endDeath()
-		endChange()
 		n.start(p)
 	}
 }
@@ -132,37 +147,29 @@ func (n *nemesis) kill() func() {
 func (n *nemesis) restart() func() {
 	p := n.takePOP(n.veteran)
 	n.logf("stop %s", p.name)
-	endChange := n.beginPeriod(lenderChange, p.region)
+	hasEnded := n.afterExit(p.PID, n.beginPeriod(lenderChange, p.region))
 	n.whenWhole = append(n.whenWhole, n.beginPeriod(fewerPOPs, ""))
 	p.Signal(n.t, syscall.SIGTERM)
 	return func() {
 		if code := p.Wait(n.t, harness.WaitTimeout); code != 0 {
 			n.t.Errorf("%s has ended with %d after SIGTERM, want 0", p.name, code)
 		}
-		endChange()
+		<-hasEnded
 		n.start(p)
 	}
 }
 
 func (n *nemesis) start(p *pop) {
 	n.logf("  start %s", p.name)
-	n.whenWhole = append(n.whenWhole, n.beginPeriod(lenderChange, p.region))
+	n.whenWhole = append(n.whenWhole, n.beginPeriod(lenderChange, p.region), n.beginPeriod(sixthPOP, ""))
 	p.Start(n.t)
 }
 
 func (n *nemesis) upgrade() func() {
 	p := n.takePOP(n.veteran)
 	n.logf("upgrade %s", p.name)
-	endUpgrade, endChange := n.beginPeriod(upgrade, ""), n.beginPeriod(lenderChange, p.region)
-	oldHasEnded, old := make(chan struct{}), p.PID
+	oldHasEnded := n.afterExit(p.PID, n.beginPeriod(upgrade, ""))
 	p.UpgradeWithOverlap(n.t)
-	go func() {
-		defer close(oldHasEnded)
-		for harness.IsRunning(old) && pause(n.t.Context(), 100*time.Millisecond) {
-		}
-		endUpgrade()
-		endChange()
-	}()
 	return func() {
 		if err := p.AdoptNewProcess(n.t); err != nil {
 			n.t.Fatal(err)
@@ -181,11 +188,14 @@ func (n *nemesis) drainPOP() func() {
 func (n *nemesis) freeze() func() {
 	p := n.takePOP(nil)
 	n.logf("freeze %s", p.name)
-	n.whenWhole = append(n.whenWhole, n.beginPeriod(stall, p.name))
+	n.whenWhole = append(n.whenWhole, n.beginPeriod(stall, p.name), n.beginPeriod(fewerPOPs, ""))
 	process := p.Cmd.Process
 	n.t.Cleanup(func() { _ = process.Signal(syscall.SIGCONT) }) // a frozen process cannot shut down
 	p.Signal(n.t, syscall.SIGSTOP)
-	return func() { p.Signal(n.t, syscall.SIGCONT) }
+	return func() {
+		n.whenWhole = append(n.whenWhole, n.beginPeriod(sixthPOP, ""))
+		p.Signal(n.t, syscall.SIGCONT)
+	}
 }
 
 // cut cuts a POP or its whole region off, or only the path between two POPs.
@@ -221,8 +231,9 @@ func (n *nemesis) cut() func() {
 func (n *nemesis) drainBackend() func() {
 	b, p := n.takeBackend(), n.takePOP(nil)
 	n.logf("drain %s at %s", b.ID, p.name)
-	n.whenWhole = append(n.whenWhole, n.beginPeriod(backendOut, b.ID))
+	endCommand := n.beginPeriod(backendOut, b.ID)
 	n.run(p, "backend", "drain", b.ID)
+	endCommand()
 	return func() { n.run(p, "backend", "enable", b.ID) }
 }
 

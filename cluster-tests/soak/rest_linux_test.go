@@ -20,16 +20,8 @@ var slack = resources{goroutines: 20, descriptors: 10}
 // restTimeout is the time in which a mesh without clients must let go of everything.
 const restTimeout = 2 * harness.WaitTimeout
 
-func (s *soak) resourcesOf(p *pop) (r resources) {
-	if _, err := fmt.Sscanf(s.goroutineProfile(p), "goroutine profile: total %d", &r.goroutines); err != nil {
-		s.t.Fatalf("cannot read the number of goroutines of %s: %v", p.name, err)
-	}
-	r.descriptors = p.Descriptors(s.t)
-	return r
-}
-
-func (s *soak) goroutineProfile(p *pop) string {
-	return p.MustRequest(s.t, http.MethodGet, "/debug/pprof/goroutine?debug=1", "").Body
+func (s *soak) resourcesOf(p *pop) resources {
+	return resources{goroutines: p.Goroutines(s.t), descriptors: p.Descriptors(s.t)}
 }
 
 // measureBaseline notes what each POP holds at rest, before the first fault.
@@ -55,7 +47,7 @@ func (s *soak) checkLeaks() {
 	}
 	for _, p := range s.pops {
 		s.logf("at rest: %s has %+v", p.name, s.resourcesOf(p))
-		s.keepFile(p.name+"-goroutines", s.goroutineProfile(p))
+		s.keepFile(p.name+"-goroutines", p.GoroutineProfile(s.t))
 	}
 }
 

@@ -11,8 +11,6 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
 // room is a chat room as its members see it.
@@ -30,7 +28,8 @@ type room struct {
 type split struct {
 	since    time.Time
 	backends []string
-	members  string // at its beginning
+	pops     []string // that the members have passed, or may have
+	members  string   // at its beginning
 }
 
 // runRoom keeps a new room busy for a minute or two. In one of four rooms, all members arrive at once. In the others,
@@ -40,13 +39,15 @@ func (s *soak) runRoom(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute+rand.N(time.Minute))
 	defer cancel()
 	r := &room{soak: s, name: fmt.Sprintf("%x", rand.Uint64()), members: map[string][]string{}}
+	began := time.Now()
 	var members sync.WaitGroup
 	members.Go(func() { r.runMember(ctx) })
 	if rand.IntN(4) == 0 {
-		s.journal.addPeriod(firstMembers, r.name, time.Now())
+		s.journal.addPeriod(firstMembers, r.name, began)
 	} else {
 		for !r.isOpen() && pause(ctx, 100*time.Millisecond) {
 		}
+		s.journal.addPeriod(opening, r.name, began)
 		pause(ctx, stallTime) // the binding is on its way
 	}
 	for range invited {
@@ -93,7 +94,10 @@ func (r *room) join(backend, pop string) {
 	if r.split == nil {
 		r.split = &split{since: time.Now(), members: fmt.Sprint(r.members, ", the newest at ", backend)}
 	}
-	r.split.backends = append(r.split.backends, harness.SortedKeys(r.members)...)
+	for id, pops := range r.members {
+		r.split.backends = append(r.split.backends, id)
+		r.split.pops = slices.Concat(r.split.pops, pops, r.soak.gatewaysOf(id))
+	}
 }
 
 // leave removes a member, and notes the split that this ends.
@@ -111,5 +115,5 @@ func (r *room) leave(backend, pop string) {
 	ended, now := r.split, time.Now()
 	r.split = nil
 	text := fmt.Sprintf("room %s split into %s, until its member at %s left %s at %s", r.name, ended.members, pop, backend, clock(now))
-	r.soak.journal.add(finding{splitRooms, ended.since, text, func(h history) string { return h.excuseSplit(r.name, ended.backends, ended.since, now) }})
+	r.soak.journal.add(finding{splitRooms, ended.since, text, func(h history) string { return h.excuseSplit(r.name, ended, now) }})
 }

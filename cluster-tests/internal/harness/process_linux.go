@@ -79,6 +79,22 @@ func (p *POP) Descriptors(t testing.TB) int {
 	return len(entries)
 }
 
+// GoroutineProfile returns the stacks of the POP's goroutines as text. It needs an API token.
+func (p *POP) GoroutineProfile(t testing.TB) string {
+	t.Helper()
+	return p.MustRequest(t, "GET", "/debug/pprof/goroutine?debug=1", "").Body
+}
+
+// Goroutines returns the number of the POP's goroutines. It needs an API token.
+func (p *POP) Goroutines(t testing.TB) (n int) {
+	t.Helper()
+	profile := p.GoroutineProfile(t)
+	if _, err := fmt.Sscanf(profile, "goroutine profile: total %d", &n); err != nil {
+		t.Fatalf("number of goroutines in %.100q: %v", profile, err)
+	}
+	return n
+}
+
 // ResidentMemory returns the resident memory of the process in bytes.
 func (p *POP) ResidentMemory(t testing.TB) int {
 	t.Helper()
