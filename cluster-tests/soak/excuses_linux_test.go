@@ -73,15 +73,19 @@ func (h history) excuseLoad(b *backend, at time.Time, requests []*request) strin
 	for _, r := range requests {
 		pops = append(pops, r.pops...)
 	}
-	askedAtOnce, lenders, switches := 0, 0, 0
+	askedAtOnce, lenders, switches, upgrades := 0, 0, 0, h.count(upgrade, at, 0)
 	usesShares := !b.app.hasLeases || h.count(fewerPOPs, at, lenderTime) > 0
 	if usesShares && haveComeAtOnce(requests, at) {
 		askedAtOnce = 1
 	}
 	if b.app.hasLeases {
-		lenders, switches = h.count(lenderChange, at, lenderTime, b.region), min(1, h.count(sixthPOP, at, lenderTime))
+		lenders = h.count(lenderChange, at, lenderTime, b.region)
+		missesDeadPOP := upgrades > 0 && h.count(dead, at, 0) > 0 // the new process has never heard it
+		if missesDeadPOP || h.count(sixthPOP, at, lenderTime) > 0 {
+			switches = 1
+		}
 	}
-	load, limit, upgrades := len(requests), b.app.hard+askedAtOnce, h.count(upgrade, at, 0)
+	load, limit := len(requests), b.app.hard+askedAtOnce
 	switch {
 	case load <= b.app.hard:
 		return "a connection that was closing"

@@ -201,15 +201,15 @@ func (r leaseRouter) Backend(id string) (leases.Backend, bool) {
 	return leases.Backend{Region: string(t.Backend.Region), Limit: max(t.meshLimit, 1), IsLeased: t.isLeased(), Slots: leasedSlot{t.Slot}}, true
 }
 
-func (r leaseRouter) Beside(id string, isCounted func(pop string) bool) (n int64) {
-	if s := r.slots.find(id); s != nil && !isCounted(r.table.Load().Snapshot.Self.Node) {
-		n = s.Connections()
+func (r leaseRouter) Beside(id string, l *leases.Ledger) (n int64) {
+	if s := r.slots.find(id); s != nil {
+		n = l.Uncounted(r.table.Load().Snapshot.Self.Node, 0, s.Connections()) // the ledger has no earlier process of this POP
 	}
 	r.estimate.mu.Lock()
 	defer r.estimate.mu.Unlock()
 	for name, p := range r.estimate.peers {
-		if count := p.counts[id]; count > 0 && !p.expired && !isCounted(name) {
-			n += count
+		if count := p.counts[id]; count > 0 && !p.expired {
+			n += l.Uncounted(name, p.incarnation, count)
 		}
 	}
 	return n

@@ -72,9 +72,33 @@ func TestOldCountsDoNotBlockALease(t *testing.T) {
 	r, pass := newLender(limitedBackend("a", "web", "sa", 10))
 	now := pass(4 * time.Second)
 	r.Learn(Report{POP: "other", Seq: 1, At: now, Counts: map[string]int64{"a": 10}}, now)
-	r.ReceiveLeases("other", leases.Message{Asks: map[string]leases.Ask{"a": {Term: 1, Region: "sa", Limit: 10}}}, now)
+	r.ReceiveLeases("other", leases.Message{Asks: map[string]leases.Ask{"a": {Term: 1, Region: "sa", Limit: 10, WantsReserve: true}}}, now)
 	if pickAll(r, 1, pass(2*leases.Interval)) != 1 {
 		t.Error("the client waits, although the other POP has given its slots back")
+	}
+}
+
+// A POP that counts fewer than six POPs takes slots by its share, while the others still ask the lender.
+func TestLenderCountsAPOPThatNoLongerBorrowsByItsReports(t *testing.T) {
+	for name, c := range map[string]struct {
+		wantsReserve bool   // in its last ask
+		incarnation  uint64 // of its report
+	}{
+		"it has ended its lease": {false, 1},
+		"it was upgraded":        {true, 2},
+	} {
+		r, pass := newLender(limitedBackend("a", "web", "sa", 10))
+		now := pass(4 * time.Second)
+		last := leases.Ask{Term: 1, Region: "sa", Limit: 10, Open: 2, Need: 2, Held: 2, WantsReserve: c.wantsReserve}
+		r.ReceiveLeases("other", leases.Message{Order: leases.Order{Incarnation: 1}, Asks: map[string]leases.Ask{"a": last}}, now)
+		r.Learn(Report{POP: "other", Incarnation: c.incarnation, Seq: 1, At: now, Counts: map[string]int64{"a": 7}}, now)
+		served := 0
+		for range 10 {
+			served += pickAll(r, 20, pass(2*leases.Interval))
+		}
+		if served != 3 {
+			t.Errorf("%s: %d clients are served beside 7 of 10", name, served)
+		}
 	}
 }
 

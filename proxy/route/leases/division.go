@@ -15,7 +15,7 @@ func unsureSlots(limit int64) int64 { return max(limit/5, 1) }
 // Supply has the facts about a backend that Divide needs and the ledger lacks.
 type Supply struct {
 	Limit  int64 // the hard limit, less its margin
-	Beside int64 // connections of the POPs that the ledger lacks, by their reports
+	Beside int64 // connections that the ledger lacks, by the reports of their POPs
 	IsSure bool  // no POP can hold slots of an earlier lender without having said so
 }
 

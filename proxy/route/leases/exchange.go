@@ -25,8 +25,8 @@ const (
 type Router interface {
 	// Backend returns a backend that has a hard limit and takes clients.
 	Backend(id string) (_ Backend, exists bool)
-	// Beside returns a backend's connections at all POPs, this one included, except those that isCounted reports.
-	Beside(id string, isCounted func(pop string) bool) int64
+	// Beside returns the sum of Ledger.Uncounted for a backend's connections at all POPs, this one included.
+	Beside(id string, l *Ledger) int64
 	// IsLost reports whether the reports of a POP have expired.
 	IsLost(pop string) bool
 }
@@ -262,7 +262,7 @@ func (x *Exchange) borrowLocked(isRound bool, now time.Time) (hasClients bool) {
 func (x *Exchange) lendLocked(isRound bool, now time.Time) (hasWaiting bool) {
 	for id, l := range x.ledgers {
 		if isRound || l.isDue || l.hasWaiting {
-			supply := Supply{Limit: l.latest.Limit, Beside: x.router.Beside(id, l.Has), IsSure: x.lenders.isSure(l.latest.Region, now)}
+			supply := Supply{Limit: l.latest.Limit, Beside: x.router.Beside(id, l), IsSure: x.lenders.isSure(l.latest.Region, now)}
 			if backend, exists := x.router.Backend(id); exists {
 				supply.Limit = min(backend.Limit, maxSlots)
 			}

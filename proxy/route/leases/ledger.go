@@ -49,8 +49,19 @@ func newHolder(pop string, a Ask) holder {
 	return h
 }
 
-// Has reports whether the ledger counts the slots of a POP.
-func (l *Ledger) Has(pop string) bool { return l.byName[pop] != nil }
+// Uncounted returns how many of the connections that a process of a POP has reported are missing in the ledger.
+// The ask of a process that borrows is newer than its report. But if that process has ended its lease, or has been replaced,
+// the POP may be taking slots by its share: the POPs can disagree about the size of the mesh.
+func (l *Ledger) Uncounted(pop string, incarnation uint64, reported int64) int64 {
+	h := l.byName[pop]
+	if h == nil {
+		return reported
+	}
+	if stillBorrows := h.ask.WantsReserve && incarnation <= h.order.Incarnation; stillBorrows {
+		return 0
+	}
+	return max(reported-h.charged, 0)
+}
 
 // Record takes the state of a POP, unless the ledger has a later one.
 func (l *Ledger) Record(pop string, order Order, a Ask, now time.Time) {

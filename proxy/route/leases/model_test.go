@@ -94,10 +94,10 @@ func (p *pop) start() {
 func (p *pop) Backend(string) (leases.Backend, bool) {
 	return leases.Backend{Region: "eu", Limit: p.limit, IsLeased: true, Slots: p}, !p.isDrained
 }
-func (p *pop) Beside(string, func(string) bool) int64 { return 0 }
-func (p *pop) IsLost(string) bool                     { return false }
-func (p *pop) Lease() *leases.Lease                   { return p.lease }
-func (p *pop) Usage() leases.Usage                    { return p.usage }
+func (p *pop) Beside(string, *leases.Ledger) int64 { return 0 }
+func (p *pop) IsLost(string) bool                  { return false }
+func (p *pop) Lease() *leases.Lease                { return p.lease }
+func (p *pop) Usage() leases.Usage                 { return p.usage }
 
 func (w *world) find(name string) *pop {
 	if i := slices.IndexFunc(w.pops, func(p *pop) bool { return p.name == name }); i >= 0 {
