@@ -58,8 +58,8 @@ func lastChangeOfBackend(b *mesh.Backend, t time.Time, changes []history.Change)
 	return cite(c, t, changes)
 }
 
-// harmlessColumns are the columns of a backend that its checks do not depend on.
-var harmlessColumns = []string{"weight", "soft_limit", "hard_limit", "country"}
+// harmlessColumns are the columns of a backend that its checks do not depend on. With --long-jobs, they do on hard_limit.
+var harmlessColumns = []string{"weight", "soft_limit", "country"}
 
 // isHarmless reports whether a change of a backend's row is known to affect only harmlessColumns.
 func isHarmless(r history.Row) bool {

@@ -51,7 +51,7 @@ func TestBackendThatWentDownCitesItsLastChange(t *testing.T) {
 		"changed since":  {change("eu:3", "a", 9, true), change("eu:2", "a", -3, true)},
 		"added":          {change("eu:2", "a", -3, false)},
 		"harmless":       {changeOf("eu:2", "weight", -3)},
-		"then harmless":  {changeOf("eu:3", "hard_limit", -1), changeOf("eu:2", "port", -3)},
+		"then harmless":  {changeOf("eu:3", "soft_limit", -1), changeOf("eu:2", "port", -3)},
 	} {
 		us, _ := twoPOPs()
 		us.addBackend("a", "web")
