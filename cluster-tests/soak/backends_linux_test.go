@@ -34,14 +34,12 @@ type backend struct {
 // request is a request at a backend.
 type request struct {
 	pops    []string // the client's POP, and the one that has connected to the backend
+	picker  string   // the one of them that has taken the slot
 	arrived time.Time
 	closed  atomic.Pointer[time.Time] // when its connection ended, if that was before the response
 }
 
 func (r *request) String() string { return fmt.Sprint(clock(r.arrived), " by ", r.pops) }
-
-// lastPOP returns the POP that has taken the request's slot.
-func (r *request) lastPOP() string { return r.pops[1] }
 
 func (r *request) wasClosedBy(t time.Time) bool {
 	closed := r.closed.Load()
@@ -124,7 +122,10 @@ func (b *backend) admit(clientPOP, lastPOP string) *request {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	r := &request{pops: []string{clientPOP, lastPOP}, arrived: time.Now()}
+	r := &request{pops: []string{clientPOP, lastPOP}, picker: lastPOP, arrived: time.Now()}
+	if b.isPrivate { // the last POP is only a gateway
+		r.picker = clientPOP
+	}
 	b.open = append(b.open, r)
 	if b.app.hard == 0 {
 		return r

@@ -73,18 +73,16 @@ func (h history) excuseLoad(b *backend, at time.Time, requests []*request) strin
 	for _, r := range requests {
 		pops = append(pops, r.pops...)
 	}
-	askedAtOnce, lenders, switches, upgrades := 0, 0, 0, h.count(upgrade, at, 0)
-	usesShares := !b.app.hasLeases || h.count(fewerPOPs, at, lenderTime) > 0
-	if usesShares && haveComeAtOnce(requests, at) {
+	askedAtOnce, lenders, upgrades := 0, 0, h.count(upgrade, at, 0)
+	lacksSixthPOP := h.count(fewerPOPs, at, lenderTime) > 0
+	if usesShares := !b.app.hasLeases || lacksSixthPOP; usesShares && haveComeAtOnce(requests, at) {
 		askedAtOnce = 1
 	}
 	if b.app.hasLeases {
 		lenders = h.count(lenderChange, at, lenderTime, b.region)
-		missesDeadPOP := upgrades > 0 && h.count(dead, at, 0) > 0 // the new process has never heard it
-		if missesDeadPOP || h.count(sixthPOP, at, lenderTime) > 0 {
-			switches = 1
-		}
 	}
+	// A new process has never heard from a POP that the others still count.
+	disagreeOnSize := h.count(sixthPOP, at, lenderTime) > 0 || lacksSixthPOP && upgrades > 0
 	load, limit := len(requests), b.app.hard+askedAtOnce
 	switch {
 	case load <= b.app.hard:
@@ -93,11 +91,11 @@ func (h history) excuseLoad(b *backend, at time.Time, requests []*request) strin
 		return "POPs that ask at once"
 	case load <= limit+lenders:
 		return string(lenderChange)
-	case load <= limit+lenders+switches:
-		return string(sixthPOP)
-	case load <= limit+lenders+switches+upgrades:
+	case load <= limit+lenders+upgrades:
 		return string(upgrade)
-	case load <= 2*(limit+lenders+switches+upgrades) && h.count(partition, at, lenderTime) > 0:
+	case load <= limit+lenders+upgrades+b.app.hard && b.app.hasLeases && disagreeOnSize:
+		return string(sixthPOP)
+	case load <= 2*(limit+lenders+upgrades) && h.count(partition, at, lenderTime) > 0:
 		return string(partition)
 	case h.count(stall, at, lenderTime, pops...) > 0:
 		return string(stall)
@@ -110,7 +108,7 @@ func haveComeAtOnce(requests []*request, at time.Time) bool {
 	pops := map[string]bool{}
 	for _, r := range requests {
 		if at.Sub(r.arrived) <= sameMoment {
-			pops[r.lastPOP()] = true
+			pops[r.picker] = true
 		}
 	}
 	return len(pops) > 1
@@ -124,7 +122,7 @@ func (h history) excuseSplit(room string, s *split, to time.Time) string {
 		switch {
 		case h.count(firstMembers, at, healTime, room) > 0:
 			return firstMembers
-		case h.count(opening, at, 2*lateTime, room) > 0 && h.count(upgrade, at, lateTime) > 0:
+		case h.count(opening, at, healTime, room) > 0 && h.count(upgrade, at, lateTime) > 0:
 			return opening
 		case h.count(backendOut, at, healTime, s.backends...) > 0:
 			return backendOut

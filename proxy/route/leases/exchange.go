@@ -231,7 +231,7 @@ func (x *Exchange) borrowLocked(isRound bool, now time.Time) (hasClients bool) {
 		backend, exists := x.router.Backend(id)
 		if !exists || !backend.IsLeased || backend.Slots.Lease() != b.lease {
 			if last := b.end(); b.lender != "" {
-				x.outbox.ask(b.lender, id, last)
+				x.outbox.ask(b.lender, id, last) // if it is lost, the lender ignores this POP's reports for leaseTime
 			}
 			delete(x.borrowed, id)
 			continue

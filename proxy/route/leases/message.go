@@ -41,7 +41,7 @@ type Ask struct {
 	Need         int64 `json:"need,omitempty"`    // connections and waiting clients
 	Peak         int64 `json:"peak,omitempty"`    // the highest Need of the last moments
 	Held         int64 `json:"held,omitempty"`    // its ceiling, or its connections if they are more
-	WantsReserve bool  `json:"reserve,omitempty"` // it expects clients
+	WantsReserve bool  `json:"reserve,omitempty"` // it expects clients; if not, the lender also reads its reports
 
 	// These are from the POP's row of the backend, which the lender may lack.
 	Region string `json:"region"`
