@@ -92,6 +92,7 @@ func (p *POP) SetEnv(name, value string) { p.Env = append(p.Env, name+"="+value)
 
 // OwnAddrs returns addresses for gossip and records that a POP keeps over restarts. On Linux they are
 // in 127.0.0.0/8, which is all this machine, so that no other process uses them by chance.
+// With only 127.0.0.1, another test can take a port before the POP starts, which then fails with "address already in use".
 func OwnAddrs(t testing.TB) (gossip, sync string) {
 	if !testkit.HasManyHosts() {
 		return FreeAddress(t), FreeAddress(t)
