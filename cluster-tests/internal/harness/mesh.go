@@ -3,9 +3,11 @@ package harness
 import (
 	"crypto/rand"
 	"encoding/base64"
+	"errors"
 	"fmt"
 	"maps"
 	mathrand "math/rand/v2"
+	"net"
 	"os"
 	"slices"
 	"strconv"
@@ -92,13 +94,27 @@ func (p *POP) SetEnv(name, value string) { p.Env = append(p.Env, name+"="+value)
 
 // OwnAddrs returns addresses for gossip and records that a POP keeps over restarts. On Linux they are
 // in 127.0.0.0/8, which is all this machine, so that no other process uses them by chance.
-// With only 127.0.0.1, another test can take a port before the POP starts, which then fails with "address already in use".
 func OwnAddrs(t testing.TB) (gossip, sync string) {
 	if !testkit.HasManyHosts() {
-		return FreeAddress(t), FreeAddress(t)
+		return lowPortAddress(t), lowPortAddress(t)
 	}
 	host := testkit.NewHost()
 	return host + ":7946", host + ":7947"
+}
+
+// lowPortAddress returns an address of 127.0.0.1 that is free for TCP and UDP. Its port is below the ephemeral ones,
+// which the kernel could give to another socket before the POP starts.
+func lowPortAddress(t testing.TB) string {
+	t.Helper()
+	for {
+		ln, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", FreeUDP(t)))
+		if err == nil {
+			testkit.StopListening(ln)
+			return ln.Addr().String()
+		} else if !errors.Is(err, syscall.EADDRINUSE) {
+			t.Fatal(err)
+		}
+	}
 }
 
 // Start starts the first POP, then all others, and waits until they are a mesh.
