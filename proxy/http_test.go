@@ -147,6 +147,23 @@ func TestTrustedForwarderNamesTheClient(t *testing.T) {
 	}
 }
 
+func TestClientCannotForgeTheAddressHeadersOfCDNs(t *testing.T) {
+	names := []string{"True-Client-Ip", "Cf-Connecting-Ip", "Fastly-Client-Ip", "Fly-Client-Ip", "Client-Ip", "X-Client-Ip", "X-Cluster-Client-Ip", "Cf_connecting_ip"}
+	for client, forwarders := range map[string][]netip.Prefix{"127.0.0.1": nil, "203.0.113.7": loopback} {
+		r := startSites(t, setup{Forwarders: forwarders, targets: []target{webBackend(t, "a", describing)}}, plainSite)
+		for _, name := range names {
+			forged := name + ": 192.0.2.66\n"
+			got := sendRaw(t, r.addr, "GET / HTTP/1.1\nHost: h\nX-Forwarded-For: 203.0.113.7\nX-Shop-Client-Ip: kept\n"+forged+forged+"\n")
+			got.expect(t, 200, "\n"+name+": "+client+"\r\n")
+			got.expect(t, 200, "\nX-Shop-Client-Ip: kept\r\n")
+			// The client is also in X-Forwarded-For and X-Real-Ip.
+			if strings.Contains(got.text, "192.0.2.66") || strings.Count(got.text, client) != 3 {
+				t.Errorf("client %s has sent %s, and the app got\n%s", client, name, got.text)
+			}
+		}
+	}
+}
+
 func TestCloudflareWorkerIsAClientUnlessItIsListedByItself(t *testing.T) {
 	for network, want := range map[string]string{"2a06:98c0::/29": "2a06:98c0:3600::103", "2a06:98c0:3600::103/128": "198.51.100.7"} {
 		settings := Settings{Forwarders: append(loopback, netip.MustParsePrefix(network))}

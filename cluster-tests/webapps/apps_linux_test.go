@@ -19,6 +19,7 @@ var forgedHeaders = []string{
 	"-H", "X-Forwarded-For: 192.0.2.66", "-H", "X_Forwarded_For: 192.0.2.66", "-H", "X-Real-IP: 192.0.2.66", "-H", "Forwarded: for=192.0.2.66",
 	"-H", "X-Forwarded-Proto: http", "-H", "x_forwarded-proto: http", "-H", "X-Forwarded-Ssl: off",
 	"-H", "X-Forwarded-Host: 192.0.2.66", "-H", "Edgeproxy-Country: 192.0.2.66", "-H", "X-Request-Id: 192.0.2.66",
+	"-H", "True-Client-IP: 192.0.2.66", "-H", "CF_Connecting_IP: 192.0.2.66", "-H", "Client-IP: 192.0.2.66",
 }
 
 // startDjango returns the address of testdata/shop.py under gunicorn, which keeps idle connections for
@@ -81,6 +82,7 @@ func TestNode(t *testing.T) {
 		for name, want := range map[string]string{
 			"host": "www.example.com", "x-forwarded-host": "www.example.com", "x-forwarded-for": visitorAddr, "x-forwarded-proto": "https",
 			"x-request-id": lines[1], "edgeproxy-pop": s.Node, "accept-encoding": "", "x_forwarded-proto": "", "x-forwarded-ssl": "",
+			"true-client-ip": visitorAddr, "fly-client-ip": "",
 		} {
 			if got.Headers[name] != want {
 				t.Errorf("%s: %s is %q, want %q", protocol, name, got.Headers[name], want)
