@@ -3,9 +3,10 @@ package cache
 import (
 	"slices"
 	"strings"
-
-	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
 )
+
+// AddressHeaders have the address of a client, from the POP or from a CDN before it.
+var AddressHeaders = []string{"X-Forwarded-For", "X-Real-Ip", "True-Client-Ip", "Fastly-Client-Ip", "Cf-Connecting-Ip"}
 
 // harmless are the headers that browsers, tools and CDNs send for everybody. docs/reference/cache.md links here.
 // A missing name costs two more requests to the app. A wrong one gives a user's answer to other visitors.
@@ -15,7 +16,7 @@ var harmless = append(strings.Fields(`Accept Accept-Charset Accept-Encoding Acce
 	Alt-Used Sec-Speculation-Tags Service-Worker X-Moz
 	Via Cdn-Loop Cf-Ipcountry Cf-Ray Cf-Visitor Cloudfront-Forwarded-Proto X-Amz-Cf-Id
 	Fastly-Client Fastly-Ff Fastly-Orig-Accept-Encoding Fastly-Ssl X-Timer X-Varnish
-	Sentry-Trace Traceparent Tracestate X-Amzn-Trace-Id X-Cloud-Trace-Context`), httpmsg.AddressHeaders...)
+	Sentry-Trace Traceparent Tracestate X-Amzn-Trace-Id X-Cloud-Trace-Context`), AddressHeaders...)
 
 var harmlessPrefixes = []string{"Sec-Fetch-", "Sec-Ch-", "Cloudfront-Is-"}
 
