@@ -51,7 +51,7 @@ var Settings = []Setting{
 	{Name: "methods", Role: Decorates, Kind: Many, limit: 17, needs: "rate_limit", parse: parseMethod,
 		Help: "`methods` that the rate limit counts, separated by commas, such as POST (default all)"},
 	{Name: "ban", Role: Decorates, needs: "rate_limit", parse: parseBan,
-		Help: "`time` for which the route refuses a client that sends twice its rate limit, such as 15m"},
+		Help: "`time` for which the route refuses a client that keeps sending at over twice the rate limit, such as 15m"},
 	{Name: "client_ca", Role: LogsIn, proof: authoritiesOf, showsNames: true, Kind: Many, limit: 8, parse: parseAuthority,
 		Help: "`file` with the authorities from which a client needs a certificate; its common name is {user}"},
 	{Name: "user", Role: LogsIn, proof: usersOf, showsNames: true, Kind: Named, limit: 20, parse: parseUser,
