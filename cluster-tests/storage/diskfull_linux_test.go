@@ -108,7 +108,11 @@ func TestFullDiskOfRegistrations(t *testing.T) {
 	})
 
 	d.disk.SlowSync(ttl * 2 / 3) // writes block instead of failing
-	harness.Eventually(t, harness.WaitTimeout, func() error { return beat(http.StatusServiceUnavailable, "too slow") })
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		// A POP notices a slow disk only in a write, and it writes a heartbeat if another POP had the one before.
+		d.good.MustRequest(t, "POST", "/api/v1/heartbeat/sa-3", "")
+		return beat(http.StatusServiceUnavailable, "too slow")
+	})
 	stays(ttl * 4 / 3)
 	d.disk.SlowSync(0)
 	stays(ttl * 2 / 3)
