@@ -195,8 +195,8 @@ func TestSleepingTCPServer(t *testing.T) {
 // backend that is about to end.
 func TestAgentFinishesItsStop(t *testing.T) {
 	needs.Declare(t, needs.Time)
-	p, worker, dir := harness.StartPOP(t, nil), harness.NewSleeper(t, "model-1", "127.0.0.1"), t.TempDir()
-	stop := fmt.Sprintf("echo stopping; until [ -e %s/now ]; do sleep 0.05; done; %s", dir, worker.StopCommand())
+	p, worker, hold := harness.StartPOP(t, nil), harness.NewSleeper(t, "model-1", "127.0.0.1"), t.TempDir()
+	stop := fmt.Sprintf("echo stopping; while [ -e %s ]; do sleep 0.05; done; %s", hold, worker.StopCommand())
 	agent := worker.RunAgent(t, p, "model", "--stop", stop)
 	p.WaitFor(t, func() error { return p.CheckState(worker.ID, "asleep") })
 	harness.MustRunTool(t, "sh", "-c", worker.StartCommand()) // by hand, and the agent stops it all the same
@@ -205,7 +205,9 @@ func TestAgentFinishesItsStop(t *testing.T) {
 		t.Fatal(err)
 	}
 	harness.Eventually(t, harness.WaitTimeout, func() error { return agent.Log.CheckLine("waiting for the stop command") })
-	harness.Overwrite(t, dir+"/now", nil)
+	if err := os.Remove(hold); err != nil {
+		t.Fatal(err)
+	}
 	agent.WaitForExit(t, 0)
 	if err := errors.Join(worker.CheckStopped(), p.CheckState(worker.ID, "asleep")); err != nil {
 		t.Error(err)

@@ -47,6 +47,7 @@ func launchAgent(t testing.TB, cmd *exec.Cmd, backend string) *Agent {
 	t.Helper()
 	a := &Agent{Cmd: cmd, Log: &LogBuffer{}, ended: make(chan struct{})}
 	a.Stdout, a.Stderr = a.Log, a.Log
+	a.WaitDelay = 10 * time.Second // a start or stop command can outlive the agent, and keep its output open
 	if err := a.Start(); err != nil {
 		t.Fatal(err)
 	}

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -74,6 +75,9 @@ func MainOnHost(m *testing.M) {
 }
 
 func runTests(m *testing.M) int {
+	if signal.Ignored(syscall.SIGHUP) { // as with nohup; children inherit an ignored signal, but not a caught one
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
+	}
 	testkit.TempDirInMemory()
 	dir, err := os.MkdirTemp("", "edgeproxy-cluster-tests-")
 	if err != nil {
