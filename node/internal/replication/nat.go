@@ -113,14 +113,34 @@ func (r *Replication) keepJoined(ctx context.Context) {
 			pause = firstRejoin
 			continue
 		}
-		public := slices.DeleteFunc(r.Membership.Members(), func(x membership.Member) bool {
-			return x.Self || x.Status != membership.StatusAlive || x.Tags[poptags.NAT] != ""
-		})
-		if len(public) > 0 {
+		if public := publicMembers(r.Membership.Members(), r.streams.Peers()); len(public) > 0 {
 			go r.rejoin(public[rand.N(len(public))])
 		}
 		pause = loops.NextBackoff(pause, firstRejoin, longestRejoin)
 	}
+}
+
+// publicMembers returns the live members that a POP behind NAT expects to reach. It may not have received the tag of
+// another POP behind NAT yet, so the result has only members with a direct stream if there are any.
+func publicMembers(members []membership.Member, streams []gossip.PeerStatus) []membership.Member {
+	hasDirectStream := map[string]bool{}
+	for _, s := range streams {
+		hasDirectStream[s.Node] = s.Connected && s.Via == ""
+	}
+	var untagged, direct []membership.Member
+	for _, x := range members {
+		if x.Self || x.Status != membership.StatusAlive || x.Tags[poptags.NAT] != "" {
+			continue
+		}
+		untagged = append(untagged, x)
+		if hasDirectStream[x.Name] {
+			direct = append(direct, x)
+		}
+	}
+	if len(direct) > 0 {
+		return direct
+	}
+	return untagged
 }
 
 // rejoin exchanges the members with another POP, which cannot ask one behind NAT.
