@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -53,18 +54,24 @@ func TestFullDiskOfRegistrations(t *testing.T) {
 		return d.checkFaults(d.bad.Node+" has no certificate", d.good.Node+" address is in use")
 	})
 	b := harness.StartBackend(t, "sa-2", "sa")
+	checkAgentAt := func(p *harness.POP) error {
+		if pop := d.good.HeartbeatPOP(t, "sa-2"); pop != p.Node {
+			return fmt.Errorf("the agent's last heartbeat was at %s, want %s", pop, p.Node)
+		}
+		return nil
+	}
 	var a *harness.Agent
-	harness.Eventually(t, harness.WaitTimeout, func() error { // if the disk is slow, the agent chooses the other POP: try again
+	restartAgent := func() error { // if the disk is slow, the agent chooses the other POP: try again
 		if a != nil {
 			a.Kill()
 		}
 		a = harness.StartAgent(t, b, []*harness.POP{d.bad, d.good})
+		harness.Eventually(t, harness.WaitTimeout, func() error { return a.Log.CheckLine("backend registered") })
+		harness.WaitForEqualRows(t, harness.ConvergeTimeout, d.POPs...)
 		harness.WaitForStateOnAll(t, harness.WaitTimeout, d.POPs, "sa-2", "up")
-		if pop := d.good.HeartbeatPOP(t, "sa-2"); pop != d.bad.Node {
-			return fmt.Errorf("it registered with %s", pop)
-		}
-		return nil
-	})
+		return checkAgentAt(d.bad)
+	}
+	harness.Eventually(t, harness.WaitTimeout, restartAgent)
 	d.bad.Register(t, harness.StartBackend(t, "sa-3", "sa"), "") // which has no agent
 	harness.WaitForStateOnAll(t, harness.WaitTimeout, d.POPs, "sa-3", "expired")
 	beat := func(code int, words string) error {
@@ -93,8 +100,8 @@ func TestFullDiskOfRegistrations(t *testing.T) {
 	if err := d.disk.CheckFailed(); err != nil {
 		t.Error(err)
 	}
-	if pop := d.good.HeartbeatPOP(t, "sa-2"); pop != d.good.Node {
-		t.Errorf("the last heartbeat was %s's", pop)
+	if err := checkAgentAt(d.good); err != nil {
+		t.Error(err)
 	}
 
 	d.disk.Repair()
@@ -107,11 +114,12 @@ func TestFullDiskOfRegistrations(t *testing.T) {
 		return harness.CheckStateOnAll(t, d.POPs, "sa-3", "up")
 	})
 
-	d.disk.SlowSync(ttl * 2 / 3) // writes block instead of failing
-	harness.Eventually(t, harness.WaitTimeout, func() error {
+	harness.Eventually(t, harness.WaitTimeout, restartAgent)
+	d.disk.SlowSync(ttl * 2 / 3)                                // writes block instead of failing
+	harness.Eventually(t, 2*harness.WaitTimeout, func() error { // it takes half a minute if other slow syncs come first
 		// A POP notices a slow disk only in a write, and it writes a heartbeat if another POP had the one before.
-		d.good.MustRequest(t, "POST", "/api/v1/heartbeat/sa-3", "")
-		return beat(http.StatusServiceUnavailable, "too slow")
+		d.good.SendHeartbeat(t, "sa-3", "", http.StatusOK)
+		return errors.Join(beat(http.StatusServiceUnavailable, "too slow"), checkAgentAt(d.good))
 	})
 	stays(ttl * 4 / 3)
 	d.disk.SlowSync(0)

@@ -75,7 +75,8 @@ func MainOnHost(m *testing.M) {
 }
 
 func runTests(m *testing.M) int {
-	if signal.Ignored(syscall.SIGHUP) { // as with nohup; children inherit an ignored signal, but not a caught one
+	// Tests send SIGHUP to children, which inherit an ignored signal but not a caught one. So nohup protects only this process.
+	if signal.Ignored(syscall.SIGHUP) {
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
 	}
 	testkit.TempDirInMemory()

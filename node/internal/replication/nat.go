@@ -120,8 +120,8 @@ func (r *Replication) keepJoined(ctx context.Context) {
 	}
 }
 
-// publicMembers returns the live members that a POP behind NAT expects to reach. It may not have received the tag of
-// another POP behind NAT yet, so the result has only members with a direct stream if there are any.
+// publicMembers returns the other live members without the tag nat. If some have a direct stream, it returns only
+// those, because the tag of another POP behind NAT may not have arrived yet.
 func publicMembers(members []membership.Member, streams []gossip.PeerStatus) []membership.Member {
 	hasDirectStream := map[string]bool{}
 	for _, s := range streams {
