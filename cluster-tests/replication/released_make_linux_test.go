@@ -70,6 +70,8 @@ func TestMakeRelease(t *testing.T) {
 	r.visitShop(t, stopped) // before a rule denies the client
 	r.fillAccess(t, killed)
 	fillSite(t, killed)
+	fillTenants(t, killed)
+	fillSleepers(t, killed)
 	fillRemoval(t, m)
 	fillRelease(t, m)
 	r.writeCopies(t, killed)
@@ -148,6 +150,37 @@ func fillSite(t *testing.T, p *harness.POP) {
 	t.Cleanup(receiver.Close)
 	p.MustRun(t, "alert", "add", "team", receiver.URL, "--app", "site")
 	p.MustRun(t, "cache", "purge", "site", "--prefix", "/old")
+}
+
+// fillTenants adds a router and an app that takes its replays, and both kinds of marks for the default listener.
+func fillTenants(t *testing.T, p *harness.POP) {
+	t.Helper()
+	for _, command := range []string{
+		"service add router --http --mode tcp --listen 127.0.86.1:8082 --replay --stateless",
+		"service add tenants --replay-from router",
+		"backend add tenant-1 --app tenants --region eu --addr localhost:9",
+		"backend add opened-1 --app opened --region eu --addr 127.0.86.1:9",
+		"service set opened --default",
+		"backend add closed-1 --app closed --region eu --addr 127.0.86.1:9",
+		"service set closed --private",
+		"service set closed --private=false", // only its mark keeps it closed now
+	} {
+		harness.MustRunAt(t, p, "%s", command)
+	}
+}
+
+// fillSleepers registers a backend in each state of sleep, as their agents do, and one whose heartbeats have stopped.
+func fillSleepers(t *testing.T, p *harness.POP) {
+	t.Helper()
+	const registration = `{"id":%q,"app":"model","region":"eu","addr":"127.0.86.%d:9","failing":%q}`
+	for i, b := range []struct{ id, failing string }{
+		{"asleep", "asleep"}, {"starting", "starting"}, {"start-failed", "asleep: start failed (exit status 1): no such unit"}, {"silent", ""},
+	} {
+		if a := p.MustRequest(t, "POST", "/api/v1/register", fmt.Sprintf(registration, b.id, i+2, b.failing)); a.Code != http.StatusCreated {
+			t.Fatalf("register %s: %d %s", b.id, a.Code, a.Body)
+		}
+	}
+	p.SQL(t, "UPDATE registrations SET silent_ms = heartbeat_ms + 60000 WHERE id = 'silent'") // the POP would write it only after hours
 }
 
 // fillShop adds the site of the default listeners. Its app hangs up on /checkout.

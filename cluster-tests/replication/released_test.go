@@ -289,6 +289,26 @@ func TestReleasedRemovalIsRemembered(t *testing.T) {
 	harness.WaitForWarning(t, fresh, true, "backend removed was removed")
 }
 
+// TestReleasedSleepersAndMarksKeepTheirMeaning opens the files of 2.0 an hour after they were written, before any registration expires.
+func TestReleasedSleepersAndMarksKeepTheirMeaning(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	r := release{filepath.Join(releasesDir, "v12")}
+	p := planReleased(t, clockAt(releaseTime.Add(time.Hour))).POPs[0]
+	r.unpack(t, "killed", p.Dir)
+	p.SetEnv("EDGEPROXY_CLUSTER_KEY", strings.TrimSpace(r.text(t, "cluster.key")))
+	p.Start(t)
+	for id, state := range map[string]string{"asleep": "asleep", "starting": "starting", "start-failed": "asleep"} {
+		p.WaitFor(t, func() error { return p.CheckState(id, state) })
+	}
+	harness.WaitForWarning(t, p, true, "start-failed", "no such unit")
+	for app, want := range map[string]api.Service{"opened": {AtDefault: true}, "closed": {}, "tenants": {ReplayFrom: "router"}} {
+		got, err := harness.GetJSON[api.Service](p, "services/"+app)
+		if err != nil || got.AtDefault != want.AtDefault || got.ReplayFrom != want.ReplayFrom {
+			t.Errorf("%s: at the default listener: %t, replays from %q; want %t and %q; %v", app, got.AtDefault, got.ReplayFrom, want.AtDefault, want.ReplayFrom, err)
+		}
+	}
+}
+
 // missingLines returns the lines of a that b lacks.
 func missingLines(a, b string) []string {
 	in := strings.Split(b, "\n")
