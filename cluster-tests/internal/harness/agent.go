@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testkit/cputime"
 )
 
 // Agent is an "edgeproxy agent" that runs until the test ends.
@@ -54,6 +56,7 @@ func launchAgent(t testing.TB, cmd *exec.Cmd, backend string) *Agent {
 	go func() {
 		defer close(a.ended)
 		_ = a.Wait() // the result is in ProcessState
+		cputime.Count(t.Name(), cputime.POPs, a.ProcessState)
 	}()
 	t.Cleanup(func() {
 		a.Kill()

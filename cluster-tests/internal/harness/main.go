@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/internal/testkit"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/cputime"
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"go.uber.org/goleak"
 )
@@ -90,7 +91,7 @@ func runTests(m *testing.M) int {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
-	code := m.Run()
+	code := runAndMeasure(m)
 	if code == 0 {
 		pebble := goleak.IgnoreAnyFunction("github.com/letsencrypt/pebble/v2/va.VAImpl.processTasks") // it never ends
 		if err := WaitFor(WaitTimeout, func() error { return goleak.Find(pebble) }); err != nil {
@@ -99,6 +100,15 @@ func runTests(m *testing.M) int {
 		}
 	}
 	return code
+}
+
+// runAndMeasure runs the tests. In their long forms, -v and -json also print the CPU time of each.
+func runAndMeasure(m *testing.M) int {
+	if needs.Long() && testing.Verbose() {
+		stop := cputime.Start()
+		defer stop(os.Stdout)
+	}
+	return m.Run()
 }
 
 func findRepo() error {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/cputime"
 )
 
 // meshState returns what a running POP reports about the mesh, to be appended
@@ -138,7 +139,9 @@ func (p *POP) Change(method, path, body string) error {
 
 // RunCommand runs a command of edgeproxy. If it fails, the error contains its output.
 func (p *POP) RunCommand(args ...string) error {
-	out, err := p.Command(args...).CombinedOutput()
+	cmd := p.Command(args...)
+	out, err := cmd.CombinedOutput()
+	cputime.Count(p.test, cputime.Commands, cmd.ProcessState)
 	if err != nil {
 		err = fmt.Errorf("edgeproxy %s: %w: %s", strings.Join(args, " "), err, strings.TrimSpace(string(out)))
 	}

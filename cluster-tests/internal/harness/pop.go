@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/cputime"
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
@@ -36,6 +37,7 @@ type POP struct {
 	Token     string              // for its API; empty: its run token, if it has no api_token
 	Log       *LogBuffer          // output of all its runs
 
+	test  string // name of the test that has made it
 	mesh  *Mesh  // nil if it is in none
 	links *links // nil unless a Substrate connects it
 
@@ -58,7 +60,7 @@ func NewPOP(t testing.TB, env ...string) *POP {
 		t.Fatal(err)
 	}
 	needs.CountPOP(t)
-	p := &POP{Dir: t.TempDir(), Log: &LogBuffer{}}
+	p := &POP{Dir: t.TempDir(), Log: &LogBuffer{}, test: t.Name()}
 	p.DB = filepath.Join(p.Dir, "routing.db")
 	gossip, sync := OwnAddrs(t) // addresses of its own, because an upgrade closes these ports for a moment
 	p.Env = append([]string{
@@ -164,6 +166,7 @@ func (p *POP) Launch(t testing.TB) {
 	go func() {
 		defer close(ended)
 		_ = cmd.Wait() // ProcessState has the result
+		cputime.Count(t.Name(), cputime.POPs, cmd.ProcessState)
 	}()
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -328,6 +331,7 @@ func runToEnd(t testing.TB, cmd *exec.Cmd) (code int, stdout, stderr string) {
 	if err := cmd.Run(); err != nil && !errors.As(err, new(*exec.ExitError)) {
 		t.Fatal(err)
 	}
+	cputime.Count(t.Name(), cputime.Commands, cmd.ProcessState)
 	return cmd.ProcessState.ExitCode(), out.String(), errs.String()
 }
 

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testkit/cputime"
 	"golang.org/x/sys/unix"
 )
 
@@ -64,6 +65,7 @@ func (p *POP) AdoptNewProcess(t testing.TB) error {
 	go func() {
 		defer close(ended)
 		cmd.ProcessState, _ = process.Wait()
+		cputime.Count(t.Name(), cputime.POPs, cmd.ProcessState)
 	}()
 	t.Cleanup(func() { endProcess(t, cmd, ended) })
 	return nil

@@ -6,6 +6,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testkit/cputime"
 )
 
 // StartServer starts a program, stops it with SIGTERM when the test ends, and returns its output.
@@ -26,6 +28,7 @@ func StartServer(t testing.TB, cmd *exec.Cmd) *LogBuffer {
 			_ = cmd.Process.Kill()
 			<-ended
 		}
+		cputime.Count(t.Name(), cputime.Programs, cmd.ProcessState)
 		if t.Failed() {
 			t.Logf("%s: %s", cmd.Path, log)
 		}

@@ -4,10 +4,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/testkit/cputime"
 )
 
 // Upgrade runs "edgeproxy pop upgrade", and waits until only the new process accepts clients. That
@@ -50,6 +53,7 @@ func (p *POP) FollowUpgrade(t testing.TB) {
 	}
 	t.Cleanup(func() { // not started by this process, so it is polled and not waited for
 		defer process.Release()
+		cputime.Add(t.Name(), cputime.POPs, cpuTimeOf(pid))
 		if process.Signal(syscall.SIGTERM) != nil {
 			return // it has ended
 		}
@@ -63,6 +67,21 @@ func (p *POP) FollowUpgrade(t testing.TB) {
 			return nil
 		})
 	})
+}
+
+// cpuTimeOf returns the CPU time that a process has used so far. It returns 0 without /proc, and after the process
+// has been waited for.
+func cpuTimeOf(pid int) time.Duration {
+	const userColumn, systemColumn, tick = 11, 12, 10 * time.Millisecond // the columns count from the end of the name
+	stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	_, afterName, found := strings.Cut(string(stat), ") ")
+	if !found {
+		return 0
+	}
+	columns := strings.Fields(afterName)
+	user, _ := strconv.Atoi(columns[userColumn])
+	system, _ := strconv.Atoi(columns[systemColumn])
+	return time.Duration(user+system) * tick
 }
 
 // checkNoListener returns an error if a process has a listening TCP socket. Without /proc it returns nil.

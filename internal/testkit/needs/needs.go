@@ -22,6 +22,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"runtime/pprof"
 	"slices"
 	"strings"
 	"sync"
@@ -37,6 +38,9 @@ const (
 	AttrAlone   = "alone"   // the test has the machine for itself
 	AttrRan     = "ran"     // the test's duration, without the wait for its turn
 )
+
+// ProfileLabel is the key of the label in CPU profiles that names the test of a goroutine.
+const ProfileLabel = "test"
 
 // level is a value of EDGEPROXY_TEST. Each one meets the needs of those before it.
 type level int
@@ -152,6 +156,7 @@ func Declare(t *testing.T, needs ...Need) {
 	}
 	Check(t, needs...)
 	t.Parallel()
+	pprof.SetGoroutineLabels(pprof.WithLabels(t.Context(), pprof.Labels(ProfileLabel, t.Name())))
 	if err := waitForTurn(t, needs); err != nil {
 		t.Fatalf("cannot wait for the test's turn: %v", err)
 	}

@@ -1,5 +1,5 @@
-// Command runtests runs go test. It ends with the slowest tests, the time of those that ran alone, and the reason of
-// each failure:
+// Command runtests runs go test. It ends with the CPU time of each test of whole POPs, the slowest tests, the time of
+// those that ran alone, and the reason of each failure:
 //
 //	go run ./internal/testkit/runtests -race ./proxy/...
 //
@@ -37,7 +37,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "%s%s\n%s\n", r.slowest(), r.timeAlone(), r.counts())
+	fmt.Fprintf(out, "%s%s%s\n%s\n", r.cpu, r.slowest(), r.timeAlone(), r.counts())
 	if reasons := r.reasons(); len(reasons) > 0 {
 		return fmt.Errorf("tests failed:\n  %s", strings.Join(reasons, "\n  "))
 	}

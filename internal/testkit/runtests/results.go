@@ -65,6 +65,7 @@ type results struct {
 	output          map[testID]*strings.Builder // while they run
 	alone           []testID                    // the tests that had the machine for themselves
 	ran             map[testID]time.Duration
+	cpu             cpuTable
 	inRace          map[string]bool // the packages that are printing a report of the race detector
 	missing         []string        // a line for each test whose needs are not met
 }
@@ -72,7 +73,7 @@ type results struct {
 func newResults(out io.Writer) *results {
 	return &results{
 		out: out, output: map[testID]*strings.Builder{}, inRace: map[string]bool{},
-		ran: map[testID]time.Duration{},
+		ran: map[testID]time.Duration{}, cpu: cpuTable{},
 	}
 }
 
@@ -148,7 +149,7 @@ const timedOut = "panic: test timed out"
 var progressLine = regexp.MustCompile(`^=== (RUN|PAUSE|CONT|NAME|ATTR) `)
 
 func (r *results) addOutput(key testID, text string) {
-	if progressLine.MatchString(text) {
+	if progressLine.MatchString(text) || r.cpu.addLine(key.pkg, text) {
 		return
 	}
 	if text == dataRace+"\n" {

@@ -108,3 +108,19 @@ func TestSlowestComesFirst(t *testing.T) {
 		t.Errorf("%q, want %q", got, want)
 	}
 }
+
+func TestCPUTableHasEachTestAndTheSums(t *testing.T) {
+	var out strings.Builder
+	r := played(t, &out, "output a  CPU time of TestA for POPs: 2500 ms\n", "output a  CPU time of TestA for own: 500 ms\n",
+		"output b  CPU time of TestA for commands: 1000 ms\n", "output b  FAIL\tb\n", "fail b  ")
+	const want = `
+Seconds of CPU time, without containers:
+      all      own     POPs commands programs
+      1.0      0.0      0.0      1.0      0.0  b TestA
+      3.0      0.5      2.5      0.0      0.0  a TestA
+      4.0      0.5      2.5      1.0      0.0  all tests
+`
+	if got := r.cpu.String(); got != want || out.String() != "FAIL\tb\n" {
+		t.Errorf("the table is %s, want %s; the output is %q", got, want, &out)
+	}
+}
