@@ -8,8 +8,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
-// TestHeartbeatsThroughAnUpgrade: POPs write heartbeats only while one of 1.1 is there. A backend that sends them stays
-// up through an upgrade POP by POP, a crash and a rollback. It expires on time when they stop, and no restart brings it back.
+// TestHeartbeatsThroughAnUpgrade: POPs write no heartbeats at rest. A backend that sends them stays up
+// through an upgrade POP by POP, a crash and a rollback. It expires on time when they stop, and no restart brings it back.
 func TestHeartbeatsThroughAnUpgrade(t *testing.T) {
 	needs.Declare(t, needs.Time)
 	released := harness.BuildLastRelease(t)
@@ -28,16 +28,20 @@ func TestHeartbeatsThroughAnUpgrade(t *testing.T) {
 	}
 	written := func() string { return peer.SQL(t, "SELECT heartbeat_ms FROM registrations") }
 	staysUp := func(d time.Duration) { t.Helper(); expectStaysUp(t, "sa-1", d, receiver, m.POPs...) }
+	staysUpAtRest := func() {
+		t.Helper()
+		staysUp(safeTTL / 3)
+		before := written()
+		staysUp(safeTTL + time.Second)
+		if after := written(); after != before {
+			t.Errorf("a heartbeat was written at rest: %s became %s", before, after)
+		}
+	}
 
 	restart(receiver, harness.Binary)
-	staysUp(safeTTL + time.Second)
+	staysUpAtRest()
 	restart(peer, harness.Binary)
-	staysUp(safeTTL / 3)
-	before := written()
-	staysUp(safeTTL + time.Second)
-	if after := written(); after != before {
-		t.Errorf("a heartbeat was written at rest: %s became %s", before, after)
-	}
+	staysUpAtRest()
 
 	receiver.SendHeartbeat(t, "sa-1", "", 200)
 	expectStaysUp(t, "sa-1", safeTTL/2, nil, m.POPs...)

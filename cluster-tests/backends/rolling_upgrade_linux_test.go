@@ -35,13 +35,10 @@ func TestRollingUpgrade(t *testing.T) {
 	m := startRollingMesh(t, released)
 	defer m.startClients(t, m.visitors(t))()
 	defer m.startClients(t, m.keyedClients(t, m.tools))()
+	defer m.startClients(t, m.keyedClients(t, m.chat))()
 
 	for _, pass := range []struct{ name, program string }{{"upgrade", harness.Binary}, {"rollback", released}, {"second upgrade", harness.Binary}} {
 		open := fillDB(t, m.POPs[1:]...)
-		stopChat := func() {}
-		if pass.program != released { // a successor of 1.1 takes backends behind links for down at first, and moves their keys
-			stopChat = m.startClients(t, m.keyedClients(t, m.chat))
-		}
 		for i, p := range m.POPs {
 			t.Logf("%s of %s", pass.name, p.Node)
 			installProgram(t, p, pass.program)
@@ -55,7 +52,6 @@ func TestRollingUpgrade(t *testing.T) {
 			}
 			m.awaitResponses(t)
 		}
-		stopChat()
 		for _, conn := range open {
 			conn.CheckAlive(t)
 		}

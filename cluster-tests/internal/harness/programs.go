@@ -12,8 +12,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
-// LastRelease is the commit of the release before this one, 1.1. A POP works beside it, and can be rolled back to it.
-const LastRelease = "a4bf1a98"
+// LastRelease is the commit of the release before this one, 2.0. A POP works beside it, and can be rolled back to it.
+const LastRelease = "28bcdf7f"
 
 // build runs a script in the repository that brings the program $program up to date, and copies
 // the program to the path to. Programs stay in the directory that all packages share, so each is

@@ -25,7 +25,6 @@ func (p *POP) Upgrade(t testing.TB) {
 // UpgradeWithOverlap is Upgrade without the wait, so the old process may still accept clients.
 func (p *POP) UpgradeWithOverlap(t testing.TB) {
 	t.Helper()
-	// In a rollback p.Program is the last release, whose command finds no run token.
 	code, out, stderr := runToEnd(t, p.commandOf(Binary, "pop", "upgrade", "--api", p.APIAddr()))
 	if code != 0 {
 		t.Fatalf("upgrade ended with %d: %s%s", code, out, stderr)
