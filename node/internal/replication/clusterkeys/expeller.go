@@ -141,14 +141,14 @@ func (e *expeller) cutOff(ctx context.Context) (api.Expulsion, error) {
 	return e.describe(proved), nil
 }
 
-// refuseTooOld returns an error if a POP that would get the new cluster key is too old for this one. Such a POP lists its
-// keys to any member that asks.
+// refuseTooOld returns an error if a POP that would get the new cluster key is too old for this one. Such a POP has no
+// stream on which it could get the key.
 func refuseTooOld(list *poplist.List, getsKey func(name string) bool) error {
 	names := slices.DeleteFunc(list.Below(protocol.Oldest), func(name string) bool { return !getsKey(name) })
 	if len(names) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w: the version on %s is too old, and would give the new cluster key to the expelled POP: upgrade, stop or also expel each such POP",
+	return fmt.Errorf("%w: the version on %s is too old to get the new cluster key: upgrade, stop or also expel each such POP",
 		api.ErrConflict, strings.Join(names, ", "))
 }
 
