@@ -25,20 +25,17 @@ func TestUpgradeInPlaceIsRefusedIfTheOldProcessIsTooOldAndHasPeers(t *testing.T)
 		return
 	}
 	const onePeer = `{"us-1":{"addr":"127.0.0.1:1"}}`
-	filesOf10, filesOf11 := []string{"bindings"}, []string{"bindings", "keys"}
 	for name, c := range map[string]struct {
-		files          []string
 		protocol       int
 		peers, refusal string
 	}{
-		"1.0 with a peer":               {files: filesOf10, peers: onePeer, refusal: "has peers (us-1): " + protocol.Remedy},
-		"1.0 with a damaged list":       {files: filesOf10, peers: "{", refusal: protocol.Remedy},
-		"1.0 whose peers have left":     {files: filesOf10, peers: "{}"},
-		"1.0 alone":                     {files: filesOf10},
-		"1.1":                           {files: filesOf11, peers: onePeer},
-		"1.1 that cannot write files":   {peers: onePeer},
-		"this version without its keys": {files: filesOf10, protocol: protocol.Current, peers: onePeer},
-		"a number that is too low":      {files: filesOf11, protocol: protocol.Oldest - 1, peers: onePeer, refusal: protocol.Remedy},
+		"no number, and a peer":              {peers: onePeer, refusal: "has peers (us-1): " + protocol.Remedy},
+		"no number, and a damaged list":      {peers: "{", refusal: protocol.Remedy},
+		"no number, and all peers have left": {peers: "{}"},
+		"no number, and alone":               {},
+		"a number that is too low":           {protocol: protocol.Oldest - 1, peers: onePeer, refusal: protocol.Remedy},
+		"the last release":                   {protocol: protocol.Oldest, peers: onePeer},
+		"this version":                       {protocol: protocol.Current, peers: onePeer},
 	} {
 		dir := t.TempDir()
 		db := filepath.Join(dir, "routing.db")
@@ -47,7 +44,7 @@ func TestUpgradeInPlaceIsRefusedIfTheOldProcessIsTooOldAndHasPeers(t *testing.T)
 				t.Fatal(err)
 			}
 		}
-		err := startSuccessor(t, db, c.files, upgrade.State{Protocol: c.protocol})
+		err := startSuccessor(t, db, upgrade.State{Protocol: c.protocol})
 		if (err != nil) != (c.refusal != "") || err != nil && !strings.Contains(err.Error(), c.refusal) {
 			t.Errorf("%s: got %v, want %s", name, err, cmp.Or(c.refusal, "no refusal"))
 		}
@@ -57,21 +54,12 @@ func TestUpgradeInPlaceIsRefusedIfTheOldProcessIsTooOldAndHasPeers(t *testing.T)
 	}
 }
 
-// startSuccessor starts a new process with empty files of these names. It returns nil if that gets ready to take over.
-func startSuccessor(t *testing.T, db string, files []string, state upgrade.State) error {
-	empty, err := os.Create(filepath.Join(t.TempDir(), "empty"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer empty.Close()
-	var sockets []handover.Socket
-	for _, name := range files {
-		sockets = append(sockets, handover.Socket{Name: name, File: empty})
-	}
+// startSuccessor starts a new process. It returns nil if that gets ready to take over.
+func startSuccessor(t *testing.T, db string, state upgrade.State) error {
 	cmd := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
 	cmd.Env = []string{successorDB + "=" + db}
 	t.Setenv("NOTIFY_SOCKET", "") // otherwise Start takes this process for a service of systemd
-	successor, err := handover.Start(cmd, sockets, state)
+	successor, err := handover.Start(cmd, nil, state)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -24,7 +24,7 @@ type DrainingBindings interface {
 	AdoptKeys(body []byte, now time.Time)
 }
 
-// SendKeys passes encoded bindings of affinity keys to the newest process. One of 1.1 ignores them.
+// SendKeys passes encoded bindings of affinity keys to the newest process.
 func SendKeys(conn net.Conn, keys []byte) error {
 	body, _ := json.Marshal(message{Keys: keys}) // cannot fail: bytes only
 	_ = conn.SetWriteDeadline(time.Now().Add(reportInterval))

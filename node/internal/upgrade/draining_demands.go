@@ -16,8 +16,8 @@ import (
 // sends no reports. So the newest one counts the client as its own, and answers with the backends that have woken.
 
 const (
-	// awakeKey is the key of Lost that has those backends. It is no backend's ID. An answer has no other form than
-	// Lost, because a process of 1.1 reads only that.
+	// awakeKey is the key of Lost that has those backends. It is no backend's ID. Each answer on the socket of
+	// draining processes is a Lost.
 	awakeKey = "\nawake"
 	// maxDemands limits the demands in a message, and the backends in its answer, so that each fits into one datagram.
 	maxDemands = 64
