@@ -2,6 +2,7 @@ package replication
 
 import (
 	"os"
+	"path/filepath"
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
@@ -67,4 +68,27 @@ func TestMeshWithTheLastRelease(t *testing.T) {
 	harness.WaitForMesh(t, m.POPs...)
 	harness.CheckReplication(t, "upgraded", m.POPs...)
 	harness.WaitForResult(t, "SELECT state FROM mesh_backends WHERE id IN ('kept', 'stops') ORDER BY id", "up\ndown", old)
+}
+
+// TestUnsetSoftLimitBesideTheLastRelease: both versions take a NULL for the default, and apply each other's export without a difference.
+func TestUnsetSoftLimitBesideTheLastRelease(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	m := harness.PlanMesh(t, 2, harness.NoHealthChecks)
+	old, today := m.POPs[0], m.POPs[1]
+	old.Program = harness.BuildLastRelease(t)
+	m.Start(t)
+	harness.MustRunAt(t, today, "backend add web-1 --app web --region eu --addr %s --soft 7", harness.RefusingAddr(t))
+	today.MustRun(t, "backend", "set", "web-1", "--soft", "", "--wait", "60s")
+	harness.WaitForResult(t, "SELECT soft_limit IS NULL FROM backends", "1", m.POPs...)
+
+	for _, exporter := range m.POPs {
+		if got := exporter.Backends(t)["web-1"].SoftLimit; got != 100 {
+			t.Errorf("%s has the soft limit %d, want 100", exporter.Node, got)
+		}
+		file := filepath.Join(t.TempDir(), "mesh.yaml")
+		harness.Overwrite(t, file, []byte(exporter.MustRun(t, "export")))
+		for _, p := range m.POPs {
+			p.MustRun(t, "apply", file, "--prune", "--dry-run") // a difference is exit code 3
+		}
+	}
 }

@@ -129,7 +129,7 @@ func TestJoiningPOPHasNoFirstApp(t *testing.T) {
 	must(t, p.run(t.Context(), then(database, backend("d1", "db"))))
 }
 
-// POPs of 1.1, and those with the setting app, ignore the marks.
+// POPs with the setting app ignore the marks.
 func TestRemovedAppLeavesItsFallbackRouted(t *testing.T) {
 	p := newPOP(t, database, backend("s1", "spare"), set("db", "fallback", "spare"))
 	_, err := p.DeleteApp(t.Context(), "db")

@@ -113,7 +113,7 @@ func (s Services) keepTargetsClosed(tx *sqlite.Tx, before *mesh.Snapshot, delete
 	if err != nil {
 		return nil, err
 	}
-	after.OffDefault = nil // POPs of 1.1 ignore the marks, and so does the setting app
+	after.OffDefault = nil // the setting app ignores the marks
 	service := before.Service(deleted)
 	targets := slices.Concat(service.ServingApps(), service.Routes.Targets())
 	slices.Sort(targets)
