@@ -120,8 +120,8 @@ func apiVerdicts(verdicts []health.Verdict) (list []api.Verdict) {
 	return list
 }
 
-// kindOf returns the kind of a verdict. Load reports have no field for it, because POPs of 1.1 pass them on and
-// reject additional bytes. So these beginnings are a part of the protocol, and only this function reads them.
+// kindOf returns the kind of a verdict. The format of load reports has no field for it, so these beginnings are
+// a part of the protocol. Only this function reads them.
 func kindOf(why string) api.VerdictKind {
 	switch {
 	case strings.HasPrefix(why, "status "):

@@ -12,7 +12,7 @@ import (
 const (
 	sameRatesTopic = "same" // of the note in a short report
 
-	// dividesMark is the claim without an id of a POP that divides limits. A POP of 1.1 needs at least 3.
+	// dividesMark is the claim without an id of a POP that divides limits. Its value is a part of the format of reports.
 	dividesMark = 3
 )
 

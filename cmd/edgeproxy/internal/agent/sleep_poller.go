@@ -87,7 +87,7 @@ func (p *poller) poll(ctx context.Context, q wake.Question, steps chan<- api.Sle
 		case ctx.Err() == nil:
 			failures++
 			if failures == warnAfterPolls {
-				a.log.Warn().Err(err).Msg("no POP of 2.0 or later tells this agent when to start or stop its backend, retrying")
+				a.log.Warn().Err(err).Msg("no POP tells this agent when to start or stop its backend, retrying")
 			}
 		}
 		loops.Sleep(ctx, loops.BackoffAfter(failures, minPollGap, maxPollGap)-time.Since(began))
