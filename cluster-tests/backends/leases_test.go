@@ -18,7 +18,8 @@ func TestLeasesKeepALimitInALargeMesh(t *testing.T) {
 	m.Start(t)
 	harness.MustRunAt(t, m.POPs[0], "backend add db --app myapp --region sa --pop= --addr %s --hard %d", harness.StartBackend(t, "db", "sa").Addr, dbLimit)
 	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, "db", "up")
-	lender := findLender(t, m.POPs)
+	addSingleSlot(t, m.POPs[0])
+	lender := awaitLender(t, m.POPs)
 	others := slices.DeleteFunc(slices.Clone(m.POPs), func(p *harness.POP) bool { return p == lender })
 	harness.CloseAll(fillDB(t, others...))
 	killSuccessor := func(t testing.TB) {
@@ -45,10 +46,15 @@ func TestLeasesKeepALimitInALargeMesh(t *testing.T) {
 	}
 }
 
-// findLender returns the lender of the region sa. It adds a backend with one slot there, for which some POPs would have to wait.
-func findLender(t *testing.T, pops []*harness.POP) (lender *harness.POP) {
+// addSingleSlot adds a backend with one slot to the region sa. Some POPs would have to wait for it, so explain names the lender.
+func addSingleSlot(t *testing.T, p *harness.POP) {
 	t.Helper()
-	harness.MustRunAt(t, pops[0], "backend add small --app small --region sa --pop= --addr %s --hard 1", harness.StartBackend(t, "small", "sa").Addr)
+	harness.MustRunAt(t, p, "backend add small --app small --region sa --pop= --addr %s --hard 1", harness.StartBackend(t, "small", "sa").Addr)
+}
+
+// awaitLender waits until two POPs name the same lender for the backend of addSingleSlot, and returns it.
+func awaitLender(t *testing.T, pops []*harness.POP) (lender *harness.POP) {
+	t.Helper()
 	harness.Eventually(t, harness.WaitTimeout, func() error {
 		var said string
 		for _, p := range pops {
