@@ -227,3 +227,23 @@ func TestFewFilesReadAllBackends(t *testing.T) {
 		}
 	}
 }
+
+// mayUseCurrentProtocol has the files that announce this release's number, and the one that guards the options with IsNew.
+var mayUseCurrentProtocol = []string{"gossip/handshake.go", "gossip/wire.go", "node/internal/replication/membership.go", "node/upgrade.go", "node/process.go"}
+
+// A gate that compares with the current number would turn its feature off in the upgrade to the next release.
+func TestNoGateComparesWithTheCurrentProtocol(t *testing.T) {
+	usesCurrent := regexp.MustCompile(`(?m)^[^/\n]*\bprotocol\.Current\b`) // not in a comment
+	for _, p := range packages(t) {
+		for _, name := range p.GoFiles {
+			file := filepath.Join(p.name(), name)
+			source, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if usesCurrent.Match(source) && !slices.Contains(mayUseCurrentProtocol, file) {
+				t.Errorf("%s uses protocol.Current: give the feature a constant with its own number in package protocol", file)
+			}
+		}
+	}
+}

@@ -3,10 +3,12 @@ package replication
 import (
 	"os"
 	"path/filepath"
+	"regexp"
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
+	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 // TestMeshWithTheLastRelease: a POP of the last release and one of today form a mesh. Each has
@@ -89,6 +91,22 @@ func TestUnsetSoftLimitBesideTheLastRelease(t *testing.T) {
 		harness.Overwrite(t, file, []byte(exporter.MustRun(t, "export")))
 		for _, p := range m.POPs {
 			p.MustRun(t, "apply", file, "--prune", "--dry-run") // a difference is exit code 3
+		}
+	}
+}
+
+// TestExactlyTheOptionsThatTheLastReleaseLacksAreNew names each mark IsNew that is missing, or no longer needed.
+func TestExactlyTheOptionsThatTheLastReleaseLacksAreNew(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	old := harness.NewPOP(t)
+	old.Program = harness.BuildLastRelease(t)
+	for table, command := range map[string]string{"services": "service", "backends": "backend"} {
+		help := old.MustRun(t, command, "set", "--help")
+		for _, option := range mesh.Tables.Get(table).Options {
+			isKnown := regexp.MustCompile(`(?m)^ +--` + option.Flag + `[ \[]`).MatchString(help)
+			if option.Flag != "" && option.IsNew == isKnown {
+				t.Errorf("--%s of %s: IsNew is %t, want %t", option.Flag, table, option.IsNew, !isKnown)
+			}
 		}
 	}
 }

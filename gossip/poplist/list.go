@@ -2,7 +2,7 @@
 //
 //	list := source.POPs()
 //	for _, p := range list.Alive { … }
-//	if names := list.Below(protocol.Current); len(names) > 0 { … }
+//	if names := list.Below(protocol.Oldest); len(names) > 0 { … }
 //
 // A List is immutable, with all its slices and maps. It is made from the members of the mesh and their
 // tags. Agents of Serf that are not POPs are left out. Package replication keeps the current list.

@@ -2,6 +2,7 @@ package clusterkeys
 
 import (
 	"errors"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -23,13 +24,13 @@ func TestLostBehindNAT(t *testing.T) {
 	}
 }
 
-// oldPeers is a mesh whose POP "old" has the tag of 1.0. A call to it would panic.
+// oldPeers is a mesh whose POP "old" is older than the last release. A call to it would panic.
 type oldPeers struct{ Peers }
 
 func (oldPeers) POPs() *poplist.List {
 	return &poplist.List{Peers: []poplist.POP{
-		{Name: "last", Tags: map[string]string{protocol.Tag: "5"}},
-		{Name: "old", Tags: map[string]string{protocol.Tag: "4"}},
+		{Name: "last", Tags: map[string]string{protocol.Tag: strconv.Itoa(protocol.Oldest)}},
+		{Name: "old", Tags: map[string]string{protocol.Tag: strconv.Itoa(protocol.Oldest - 1)}},
 	}}
 }
 
