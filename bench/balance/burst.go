@@ -34,7 +34,7 @@ var bursts = []burst{
 // run returns how many clients get a connection.
 func (b burst) run(seed uint64) int64 {
 	w := newWorld(scenario{pops: b.pops, backends: 1, distance: 100 * time.Millisecond, oneRegion: true, hardLimit: burstLimit}, seed)
-	w.pass(2 * time.Second)
+	w.pass(7 * time.Second) // a lender that has just started lends only a fifth of the limit
 	for i := range burstClients {
 		w.after(time.Duration(w.rng.Float64()*float64(b.within)), func() {
 			q := route.Query{Client: w.clientAddr()}

@@ -16,8 +16,10 @@ type leaseLoop struct {
 // startLeases stands for the loops of package replication. The membership never notices a dead POP.
 func (w *world) startLeases() {
 	for _, p := range w.pops {
-		w.overlay.lenders = append(w.overlay.lenders, leases.Candidate{Name: p.name, Region: string(p.region)})
-		p.leasing.next = start.Add(w.randomUpTo(time.Second))
+		w.lenders = append(w.lenders, leases.Candidate{Name: p.name, Region: string(p.region)})
+		if w.overlay != nil {
+			p.leasing.next = start.Add(w.randomUpTo(time.Second))
+		}
 	}
 	w.after(time.Second, w.exchangeLeases)
 }
@@ -29,7 +31,7 @@ func (w *world) exchangeLeases() {
 			continue
 		}
 		var messages []leases.Outgoing
-		messages, p.leasing.next = p.router.RenewLeases(p.incarnation, w.overlay.lenders, w.now)
+		messages, p.leasing.next = p.router.RenewLeases(p.incarnation, w.lenders, w.now)
 		for _, m := range messages {
 			w.sendLeases(p, m)
 		}
@@ -47,13 +49,21 @@ func (p *pop) isLeaseDue(now time.Time) bool {
 
 func (w *world) sendLeases(from *pop, m leases.Outgoing) {
 	o, to := w.overlay, w.pops[popIndex(m.To)]
+	if o == nil {
+		w.after(w.distance, func() { to.receiveLeases(from, m, w.now) })
+		return
+	}
 	w.after(o.delay(from.index, to.index), func() {
 		if !to.dead && !o.separates(from.index, to.index) {
 			o.messages++
-			to.leasing.received++
-			to.router.ReceiveLeases(from.name, m.Message, w.now)
+			to.receiveLeases(from, m, w.now)
 		}
 	})
+}
+
+func (p *pop) receiveLeases(from *pop, m leases.Outgoing, now time.Time) {
+	p.leasing.received++
+	p.router.ReceiveLeases(from.name, m.Message, now)
 }
 
 func (w *world) busiestLender() *pop {

@@ -160,7 +160,6 @@ func TestFullMeshLeasesOnlyAppsWithFewerSlotsThanPOPs(t *testing.T) {
 		}
 		var rep Reporter
 		rep.Divides.Store(true)
-		rep.Leases.Store(true)
 		r.Report(&rep, noon)
 		if got := slices.DeleteFunc([]string{"few", "more"}, func(app string) bool { return !r.table.Load().isLeased(app) }); !slices.Equal(got, want) {
 			t.Errorf("%d POPs lease %v, want %v", pops, got, want)
