@@ -12,7 +12,7 @@ import (
 
 // TestDigestRepairs checks that a comparison repairs rows that changed without a new timestamp.
 func TestDigestRepairs(t *testing.T) {
-	needs.Slow(t)
+	needs.Slow(t, needs.Landing)
 	t.Parallel()
 	bubble(t, memnet.Config{Latency: region}, "a b c", nil, func(t *testing.T, l *lab) {
 		for i := range 40 {

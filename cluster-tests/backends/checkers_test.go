@@ -15,7 +15,7 @@ import (
 // TestCheckerDies: when a POP dies, another one takes over its health checks
 // within 15 s, which is three intervals.
 func TestCheckerDies(t *testing.T) {
-	needs.Declare(t, needs.Stopwatch, needs.Time)
+	needs.Declare(t, needs.Landing, needs.Stopwatch, needs.Time)
 	b := harness.StartBackend(t, "b", "sa")
 	m := harness.PlanMesh(t, 3)
 	m.POPs[0].Seed(t, b.Row())
@@ -60,7 +60,7 @@ func TestCheckerDies(t *testing.T) {
 // TestChecksAreShared: with 200 backends and 5 POPs in one region, two POPs
 // check each backend, not five.
 func TestChecksAreShared(t *testing.T) {
-	needs.Declare(t, needs.Stopwatch, needs.Time)
+	needs.Declare(t, needs.Landing, needs.Stopwatch, needs.Time)
 	const interval = time.Second
 	backends := harness.Rounds(40, 200)
 	var rows []harness.Row

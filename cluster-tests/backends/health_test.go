@@ -20,7 +20,7 @@ import (
 // All POPs report it as down within three seconds, and name the POP that found
 // out. They use it again when it is back.
 func TestBackendKilled(t *testing.T) {
-	needs.Declare(t, needs.Time, needs.Stopwatch)
+	needs.Declare(t, needs.Landing, needs.Time, needs.Stopwatch)
 	a, b := harness.NewStoppableBackend(t), harness.NewStoppableBackend(t)
 	m := harness.PlanMesh(t, 3, harness.NoAffinity, harness.LongConnectTimeout, "EDGEPROXY_HEALTH_CHECK=tcp interval=2s")
 	m.POPs[0].Seed(t, harness.BackendRow("a", "sa", a.Addr), harness.BackendRow("b", "sa", b.Addr))

@@ -13,7 +13,7 @@ import (
 
 // TestLeasesKeepALimitInALargeMesh: bursts get the limit, and at most a fifth more for each new lender, after an upgrade and a death.
 func TestLeasesKeepALimitInALargeMesh(t *testing.T) {
-	needs.Declare(t, needs.Time, needs.Quiet) // a POP gives its lender up after 1.5 s
+	needs.Declare(t, needs.Landing, needs.Time, needs.Quiet) // a POP gives its lender up after 1.5 s
 	m := planLargeMesh(t)
 	m.Start(t)
 	harness.MustRunAt(t, m.POPs[0], "backend add db --app myapp --region sa --pop= --addr %s --hard %d", harness.StartBackend(t, "db", "sa").Addr, dbLimit)

@@ -12,7 +12,7 @@ import (
 // TestLimitOfTheMesh: the connections of all POPs count for a backend's limit. Those of a POP that is
 // paused or dead stop counting when its lease ends, after 10 s. They count again when it continues.
 func TestLimitOfTheMesh(t *testing.T) {
-	needs.Declare(t, needs.Stopwatch, needs.Time)
+	needs.Declare(t, needs.Landing, needs.Stopwatch, needs.Time)
 	a := harness.StartBackend(t, "a", "sa").Row()
 	a.Hard = 6
 	m := harness.PlanMesh(t, 2)

@@ -98,7 +98,7 @@ func expectNoFailure(t *testing.T, pops ...*harness.POP) {
 }
 
 func TestPOPOfABackendKeepsItsLimitInALargeMesh(t *testing.T) {
-	needs.Declare(t)
+	needs.Declare(t, needs.Landing)
 	m := planLargeMesh(t)
 	startWithDB(t, m)
 	open := fillDB(t, m.POPs...)

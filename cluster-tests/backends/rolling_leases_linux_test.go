@@ -16,7 +16,7 @@ import (
 // POP by POP. Meanwhile clients queue for leased slots, and others wake a backend whenever it sleeps. No client fails.
 // After each step the POPs agree on the lender, and the backend falls asleep, for which all POPs must report.
 func TestRollingUpgradeWithLeasesAndASleeper(t *testing.T) {
-	needs.Declare(t, needs.Time)
+	needs.Declare(t, needs.Landing, needs.Time)
 	released := harness.BuildLastRelease(t)
 	m := harness.PlanMesh(t, 3, harness.FanoutLimit+"=2", harness.NoHealthChecks, harness.LongConnectTimeout, "EDGEPROXY_APP=web", "EDGEPROXY_BACKEND_WAIT_SECS=60")
 	for _, p := range m.POPs {

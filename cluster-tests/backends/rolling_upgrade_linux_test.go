@@ -30,7 +30,7 @@ const (
 // No client fails, hard limits hold, and affinity keys keep their backends.
 // While the versions are mixed, the mesh renews a certificate and replaces its cluster key.
 func TestRollingUpgrade(t *testing.T) {
-	needs.Declare(t, needs.Root, needs.Debian("iproute2"))
+	needs.Declare(t, needs.Landing, needs.Root, needs.Debian("iproute2"))
 	released := harness.BuildLastRelease(t)
 	m := startRollingMesh(t, released)
 	defer m.startClients(t, m.visitors(t))()

@@ -88,7 +88,7 @@ func (s *composeStage) addSecondRegion() {
 
 // TestScaleOutGuide runs all commands of the guide, and that of the README.
 func TestScaleOutGuide(t *testing.T) {
-	needs.Declare(t, needs.Root, needs.Docker, needs.Debian("docker-compose"))
+	needs.Declare(t, needs.Landing, needs.Root, needs.Docker, needs.Debian("docker-compose"))
 	s := newComposeStage(t, guideBlock(t, "scale-out.md", "services:"))
 	block := s.scaleOutBlock
 	s.run(block("keygen"))

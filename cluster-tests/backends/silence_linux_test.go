@@ -127,7 +127,7 @@ func (m *twoMachines) askUntilFirstIsPicked(method string) {
 // TestSilentMachineHangsNoRead: a GET whose backend's machine falls silent gets the other backend. A POST beside it
 // is neither cut nor repeated, and gets its response when the machine is back. Both were acknowledged before.
 func TestSilentMachineHangsNoRead(t *testing.T) {
-	needs.Declare(t, needs.Root, needs.Debian("iproute2", "nftables"))
+	needs.Declare(t, needs.Landing, needs.Root, needs.Debian("iproute2", "nftables"))
 	for name, c := range map[string]struct{ scheme, flags string }{
 		"HTTP/1.1": {"http", "--http"}, "TLS": {"https", "--http"}, "h2c": {"http", "--http=h2c"},
 	} {
@@ -164,7 +164,7 @@ func TestSilentMachineHangsNoRead(t *testing.T) {
 
 // TestNewClientsLeaveASilentMachine: clients that nothing binds do not wait for the connect timeout, which is a minute here.
 func TestNewClientsLeaveASilentMachine(t *testing.T) {
-	needs.Declare(t, needs.Root, needs.Debian("iproute2", "nftables"))
+	needs.Declare(t, needs.Landing, needs.Root, needs.Debian("iproute2", "nftables"))
 	for name, c := range map[string]struct{ relay, flags string }{
 		"reactor": {"reactor", ""}, "goroutines": {"goroutine", ""}, "HTTP": {"auto", "--http"},
 	} {

@@ -13,7 +13,7 @@ import (
 // closed any POP can open as many again, also after one of the POPs was killed
 // and has restarted.
 func TestStrictLimits(t *testing.T) {
-	needs.Declare(t, needs.Time)
+	needs.Declare(t, needs.Landing, needs.Time)
 	b := harness.StartBackend(t, "a", "sa")
 	a := b.Row()
 	a.Hard = 100

@@ -15,7 +15,7 @@ import (
 // TestUpgradeKeepsASharedLimit: one POP holds all slots of a database, and clients keep asking at a far one. None gets in
 // while that POP goes from the last release to this one, or is upgraded again. They do once the slots are free.
 func TestUpgradeKeepsASharedLimit(t *testing.T) {
-	needs.Declare(t, needs.Root, needs.Quiet) // a successor waits only 1.5 s for the reports
+	needs.Declare(t, needs.Landing, needs.Root, needs.Quiet) // a successor waits only 1.5 s for the reports
 	network, m := harness.NewNamespaces(t, harness.SeedOf(t), false), harness.PlanMesh(t, 2, harness.NoHealthChecks, harness.LongConnectTimeout)
 	holder, far := m.POPs[0], m.POPs[1]
 	network.Env = []string{"EDGEPROXY_PROXY_PROTOCOL=off"}

@@ -141,7 +141,11 @@ func TestLifeCycle(t *testing.T) {
 	}
 	for _, name := range harness.SortedKeys(groups) {
 		t.Run(name, func(t *testing.T) {
-			needs.Declare(t)
+			if name == "paths" { // it shows the detours that the design promises
+				needs.Declare(t, needs.Landing)
+			} else {
+				needs.Declare(t)
+			}
 			d := deploy(t, name)
 			defer d.finish()
 			d.watch()

@@ -266,7 +266,7 @@ func TestFrontDoorCutOff(t *testing.T) {
 // TestFrontDoorWithDeadPOP drops all packets to one POP's machine, as if it had lost power. The POP disappears from
 // answers, and names still resolve. Some of its clients fail, for 45 s at most.
 func TestFrontDoorWithDeadPOP(t *testing.T) {
-	needs.Declare(t, needs.Stopwatch, needs.Root, needs.Debian("unbound", "bind9"))
+	needs.Declare(t, needs.Landing, needs.Stopwatch, needs.Root, needs.Debian("unbound", "bind9"))
 	d := startFrontDoor(t)
 	byBIND := newPublicClients(t, harness.StartResolver(t, "named", harness.NamedConfig, "type static-stub; server-addresses { "+strings.Join(d.addrs, "; ")), "DE")
 	d.startClients(t)

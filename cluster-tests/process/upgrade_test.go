@@ -60,7 +60,7 @@ func startConnecting(p *harness.POP, clients int) (end func() error) {
 // TestUpgrade: during three upgrades in a row 500 connections stay open, and
 // all new ones are served. Another POP counts the open ones before and after.
 func TestUpgrade(t *testing.T) {
-	needs.Declare(t)
+	needs.Declare(t, needs.Landing)
 	const lasting = 500
 	rows := harness.StartBackends(t, "sa")
 	p := harness.StartPOP(t, rows, harness.NoAffinity, "EDGEPROXY_NODE_ID=up", harness.NoHealthChecks, harness.LongConnectTimeout)

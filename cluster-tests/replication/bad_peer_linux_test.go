@@ -15,7 +15,7 @@ import (
 // memory does not grow, and their clients are served. After it has recovered,
 // the POP has undone no change that was made meanwhile.
 func TestBadPeer(t *testing.T) {
-	needs.Declare(t, needs.Stopwatch, needs.Time)
+	needs.Declare(t, needs.Landing, needs.Stopwatch, needs.Time)
 	for name, c := range map[string]struct {
 		begin func(*harness.Stage) error
 		end   string

@@ -95,7 +95,7 @@ func TestWritesReachEveryPOP(t *testing.T) {
 // TestColumnsSurviveEachOther: if three POPs change different columns of a row
 // at the same time, all changes are kept.
 func TestColumnsSurviveEachOther(t *testing.T) {
-	needs.Declare(t)
+	needs.Declare(t, needs.Landing)
 	const rows = 12
 	m := harness.NewMesh(t, 3)
 	a, b, c := m.POPs[0], m.POPs[1], m.POPs[2]
@@ -153,7 +153,7 @@ const clockMargin = 3 * time.Second
 // TestEditsWithTheDaemonDown: a POP finds edits of its database at the next
 // start, and they count from the time at which they were made. A delete wins over an update, and a later insert over the delete.
 func TestEditsWithTheDaemonDown(t *testing.T) {
-	needs.Declare(t, needs.Time)
+	needs.Declare(t, needs.Landing, needs.Time)
 	m := harness.NewMesh(t, 3)
 	a, c := m.POPs[0], m.POPs[2]
 	m.AddRows(t, a, "older", "newer", "gone", "deleted-last", "updated-last", "replaced-last")

@@ -167,7 +167,7 @@ func (x *lyingPOP) sendBadStream(p *harness.POP, what []byte, stalls bool) error
 // it, and its memory stays bounded. All POPs serve clients meanwhile, and the
 // mesh still converges.
 func TestGarbage(t *testing.T) {
-	needs.Declare(t, needs.Time)
+	needs.Declare(t, needs.Landing, needs.Time)
 	r := harness.NewRand(t)
 	rounds := harness.Rounds(5, 20) // each with about 40 pieces of garbage
 	m := harness.NewMesh(t, 3, harness.LongConnectTimeout, harness.LittleGarbage)

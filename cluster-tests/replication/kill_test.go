@@ -15,7 +15,7 @@ import (
 // to it. No acknowledged row is lost, the database is intact each time, and the POP is soon back
 // in the mesh. That is done 10 times, or 20 times in the variants.
 func TestKilledWhileWritten(t *testing.T) {
-	needs.Declare(t, needs.Stopwatch, needs.CPU)
+	needs.Declare(t, needs.Landing, needs.Stopwatch, needs.CPU)
 	m := harness.PlanMesh(t, 3, harness.NoHealthChecks)
 	p := m.POPs[1]
 	p.SetEnv("EDGEPROXY_API_ADDR", harness.FreeAddress(t)) // the writers use the same address after a restart

@@ -93,7 +93,7 @@ func backendColumns(more ...string) map[string]crdt.Value {
 // MB are not decompressed, and a flood of rows takes a bounded amount of
 // memory.
 func TestLiar(t *testing.T) {
-	needs.Declare(t, needs.Stopwatch, needs.Time)
+	needs.Declare(t, needs.Landing, needs.Stopwatch, needs.Time)
 	m := harness.NewMesh(t, 3, harness.NoHealthChecks, harness.LongConnectTimeout)
 	p, other := m.POPs[0], m.POPs[1]
 	other.SQL(t, harness.InsertSQL(harness.StartBackend(t, "sa-1", "sa").Row()))

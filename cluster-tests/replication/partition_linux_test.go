@@ -19,7 +19,7 @@ import (
 // Soon after the split ends all POPs have the same rows, and of two writes to
 // one row the later one wins.
 func TestPartition(t *testing.T) {
-	needs.Declare(t, needs.Stopwatch, needs.Root)
+	needs.Declare(t, needs.Landing, needs.Stopwatch, needs.Root)
 	const (
 		lasts  = 30 * time.Second
 		writes = 200 // each side

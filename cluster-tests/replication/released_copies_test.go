@@ -34,7 +34,7 @@ func (r release) yamlFiles(t *testing.T, pattern string) []string {
 
 // TestReleasedBackupRestores: a new machine gets every row of a release's backup, and keeps them when it starts.
 func TestReleasedBackupRestores(t *testing.T) {
-	needs.Declare(t, needs.Time)
+	needs.Declare(t, needs.Landing, needs.Time)
 	forEachRelease(t, "backup.db.gz", func(t *testing.T, r release) {
 		needs.Declare(t)
 		p, backup := r.restore(t)
@@ -47,7 +47,7 @@ func TestReleasedBackupRestores(t *testing.T) {
 // TestReleasedFileHasNoDifference: the files that a release has applied or exported describe its rows after the upgrade too.
 // So do today's exports.
 func TestReleasedFileHasNoDifference(t *testing.T) {
-	needs.Declare(t, needs.Time)
+	needs.Declare(t, needs.Landing, needs.Time)
 	forEachRelease(t, "export.yaml", func(t *testing.T, r release) {
 		needs.Declare(t)
 		p, _ := r.restore(t)
@@ -83,7 +83,7 @@ func (r release) expectExport(t *testing.T, p *harness.POP) {
 
 // TestReleasedExportBuildsAMesh: each form of a release's export gives a new POP all that the long form lists.
 func TestReleasedExportBuildsAMesh(t *testing.T) {
-	needs.Declare(t, needs.Time)
+	needs.Declare(t, needs.Landing, needs.Time)
 	forEachRelease(t, "export-short.yaml", func(t *testing.T, r release) {
 		needs.Declare(t)
 		for _, file := range r.yamlFiles(t, "export*.yaml") {
@@ -98,7 +98,7 @@ func TestReleasedExportBuildsAMesh(t *testing.T) {
 
 // TestReleasedBackendKeepsItsOwnLimit: 0.4 stored a limit in each backend, so a new limit of the service does not reach it.
 func TestReleasedBackendKeepsItsOwnLimit(t *testing.T) {
-	needs.Declare(t, needs.Time)
+	needs.Declare(t, needs.Landing, needs.Time)
 	p, _ := release{filepath.Join(releasesDir, "v4-applied")}.restore(t)
 	p.Start(t)
 	harness.ExpectWords(t, p.MustRun(t, "service", "set", "web", "--hard", "4"), "does not reach web-1:")

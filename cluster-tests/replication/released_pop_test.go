@@ -97,7 +97,7 @@ func TestUnsetSoftLimitBesideTheLastRelease(t *testing.T) {
 
 // TestExactlyTheOptionsThatTheLastReleaseLacksAreNew names each mark IsNew that is missing, or no longer needed.
 func TestExactlyTheOptionsThatTheLastReleaseLacksAreNew(t *testing.T) {
-	needs.Declare(t, needs.Time)
+	needs.Declare(t, needs.Landing, needs.Time)
 	old := harness.NewPOP(t)
 	old.Program = harness.BuildLastRelease(t)
 	for table, command := range map[string]string{"services": "service", "backends": "backend"} {

@@ -127,7 +127,7 @@ func (r release) unpack(t testing.TB, name, dir string) (db string) {
 // the released program left. A row that was deleted while one POP was stopped is deleted
 // there, too. The files keep their format.
 func TestReleased(t *testing.T) {
-	needs.Declare(t, needs.Time)
+	needs.Declare(t, needs.Landing, needs.Time)
 	forEachRelease(t, "rows.sql", testReleased)
 }
 
@@ -274,7 +274,7 @@ func checkReleasedHistory(t *testing.T, p *harness.POP) {
 
 // TestReleasedRemovalIsRemembered: a day after a removal in 1.1, a first file does not bring the row back.
 func TestReleasedRemovalIsRemembered(t *testing.T) {
-	needs.Declare(t, needs.Time)
+	needs.Declare(t, needs.Landing, needs.Time)
 	r := release{filepath.Join(releasesDir, "v11")}
 	m := planReleased(t, clockAt(releaseTime.Add(24*time.Hour)))
 	upgraded, fresh := m.POPs[0], m.POPs[1]
@@ -291,7 +291,7 @@ func TestReleasedRemovalIsRemembered(t *testing.T) {
 
 // TestReleasedSleepersAndMarksKeepTheirMeaning opens the files of 2.0 an hour after they were written, before any registration expires.
 func TestReleasedSleepersAndMarksKeepTheirMeaning(t *testing.T) {
-	needs.Declare(t, needs.Time)
+	needs.Declare(t, needs.Landing, needs.Time)
 	r := release{filepath.Join(releasesDir, "v12")}
 	p := planReleased(t, clockAt(releaseTime.Add(time.Hour))).POPs[0]
 	r.unpack(t, "killed", p.Dir)

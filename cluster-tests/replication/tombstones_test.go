@@ -15,7 +15,7 @@ import (
 // forget it, have deleted the tombstones of agents' backends. It comes back with the
 // deleted rows, and they stay deleted. What was written on it meanwhile is kept.
 func TestAwayForTooLong(t *testing.T) {
-	needs.Declare(t, needs.Time)
+	needs.Declare(t, needs.Landing, needs.Time)
 	m := harness.NewMesh(t, 3, harness.NoHealthChecks)
 	a, b, c := m.POPs[0], m.POPs[1], m.POPs[2]
 	m.AddRows(t, a, append(numbered("gone", 20), "stays")...)

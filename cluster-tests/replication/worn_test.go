@@ -29,7 +29,7 @@ var changedByRetirement = changedByStart.with(differences{
 // TestWornMeshRecoversAndRollsBack starts from the files of 0.7, in which an ended POP has written a service. The upgrade
 // alone retires the ended POPs. Then the last release passes that row on, and opens the file with the lists.
 func TestWornMeshRecoversAndRollsBack(t *testing.T) {
-	needs.Declare(t, needs.Time)
+	needs.Declare(t, needs.Landing, needs.Time)
 	r := release{filepath.Join(releasesDir, "v7-worn")}
 	m, released := &harness.Mesh{Key: strings.TrimSpace(r.text(t, "cluster.key"))}, harness.BuildCommit(t, harness.LastRelease)
 	base := m.Add(t, harness.NoHealthChecks)

@@ -135,7 +135,7 @@ func TestTakenPort(t *testing.T) {
 // TestRemovedServiceDrains: connections of a service stay open when it is removed, and
 // a drain waits for them like for any other.
 func TestRemovedServiceDrains(t *testing.T) {
-	needs.Declare(t)
+	needs.Declare(t, needs.Landing)
 	harness.EachRelay(t, func(t *testing.T, relay string) {
 		p, addr := startService(t, nil, []harness.Row{harness.StartBackend(t, "b", "sa").Row()}, relay, "EDGEPROXY_DRAIN_SECS=600")
 		kept := harness.ClientsOf(addr).ConnectToBackend(t, "")

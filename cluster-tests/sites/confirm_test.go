@@ -56,7 +56,7 @@ func (s *cuttableSite) stopFar(t *testing.T) {
 }
 
 func TestConfirmedChangeHoldsAtOnce(t *testing.T) {
-	needs.Declare(t)
+	needs.Declare(t, needs.Landing)
 	s := startCuttableSite(t, 2)
 	for i := range 5 {
 		path := fmt.Sprint("/page-", i)

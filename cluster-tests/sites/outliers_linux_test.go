@@ -196,7 +196,7 @@ func TestOutlierOfEachKind(t *testing.T) {
 			case "web page":
 				needs.Check(t, needs.Debian("chromium"))
 			}
-			needs.Declare(t, needs.Time)
+			needs.Declare(t, needs.Landing, needs.Time)
 			s, m := planTwoRegions(t, 2)
 			m.Start(t)
 			front := s.pops[0]

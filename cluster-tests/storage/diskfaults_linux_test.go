@@ -22,7 +22,7 @@ import (
 // The POP serves clients, /ready gives the reason, and a refused write has no effect. Once the
 // disk works, the POP recovers without a restart.
 func TestDiskFaults(t *testing.T) {
-	needs.Declare(t, needs.Time)
+	needs.Declare(t, needs.Landing, needs.Time)
 	testDiskFaults(t, len(diskErrors))
 }
 

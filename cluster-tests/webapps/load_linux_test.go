@@ -74,8 +74,8 @@ func TestNoRequestFails(t *testing.T) {
 	checkNoPostTwice(t, near, far)
 }
 
-// TestBackendKilled: if one of two backends is killed under load, no GET fails and no POST arrives twice.
-func TestBackendKilled(t *testing.T) {
+// TestNodeBackendKilled: if one of two backends is killed under load, no GET fails and no POST arrives twice.
+func TestNodeBackendKilled(t *testing.T) {
 	needs.Declare(t, needs.Root, needsNode, needs.Debian("nghttp2-client"))
 	s := startSite(t, 1)
 	victim, survivor := startNode(t, "victim"), startNode(t, "survivor")

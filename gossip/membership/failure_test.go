@@ -20,7 +20,7 @@ var globalNetwork = memnet.Config{Latency: 175 * time.Millisecond, Jitter: 10 * 
 // probes in a random order that has no seed, and up to 2 % of the detections in a large mesh take
 // longer than these limits. So they are for the median of several. -v prints the times.
 func TestFailureDetection(t *testing.T) {
-	needs.Slow(t)
+	needs.Slow(t, needs.Landing)
 	t.Parallel()
 	for count, within := range map[int]time.Duration{3: 13 * time.Second, 10: 14 * time.Second, 30: 17 * time.Second} {
 		t.Run(fmt.Sprint(count), func(t *testing.T) {
@@ -81,7 +81,7 @@ func timeToDetect(t *testing.T, dead *node, peers []*node) time.Duration {
 
 // After a partition, however long, all nodes are in one mesh again within 10 s.
 func TestPartitionHeals(t *testing.T) {
-	needs.Slow(t)
+	needs.Slow(t, needs.Landing)
 	t.Parallel()
 	for name, side := range map[string][]int{"one apart": {4}, "two and three": {3, 4}, "the seed apart": {0}} {
 		for _, length := range []time.Duration{10 * time.Second, 5 * time.Minute} {

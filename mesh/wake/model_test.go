@@ -28,7 +28,7 @@ const (
 // A partition cuts a POP off together with its worker. A POP that returns gets the rows before it serves. Commands neither
 // fail nor hang: TestSleeper has those.
 func TestModel(t *testing.T) {
-	needs.Slow(t)
+	needs.Slow(t, needs.Landing)
 	var starts, served int
 	for seed := range *seeds {
 		w := newWorld(t, seed)

@@ -7,6 +7,7 @@
 //
 //	(empty)   those without needs, in their short forms; without -run, not those that are Slow
 //	local     also those that need only Time or CPU
+//	landing   only the tests that declare Landing, whatever else they need
 //	all       every test that does not need Variant
 //	variants  of the tests that begin with Declare, only those that need Variant or Stopwatch
 //
@@ -34,9 +35,10 @@ import (
 
 // The keys of the attributes that this package gives to tests. Command runtests reads them.
 const (
-	AttrMissing = "missing" // what the machine lacks
-	AttrAlone   = "alone"   // the test has the machine for itself
-	AttrRan     = "ran"     // the test's duration, without the wait for its turn
+	AttrMissing = "missing"  // what the machine lacks
+	AttrAlone   = "alone"    // the test has the machine for itself
+	AttrLeftOut = "left-out" // the test lacks Landing, so only ".ci/run --all" runs it
+	AttrRan     = "ran"      // the test's duration, without the wait for its turn
 )
 
 // ProfileLabel is the key of the label in CPU profiles that names the test of a goroutine.
@@ -56,10 +58,13 @@ var levelNames = []string{"", "local", "all", "variants"}
 
 // chosenLevel ends the program if the value is unknown, so that a typing error starts no tests that change the machine.
 func chosenLevel() level {
+	if isLanding() {
+		return levelAll
+	}
 	name := os.Getenv("EDGEPROXY_TEST")
 	i := slices.Index(levelNames, name)
 	if i < 0 {
-		fmt.Fprintf(os.Stderr, "EDGEPROXY_TEST=%q is unknown: use local, all or variants, or unset it for the quick tests\n", name)
+		fmt.Fprintf(os.Stderr, "EDGEPROXY_TEST=%q is unknown: use local, landing, all or variants, or unset it for the quick tests\n", name)
 		os.Exit(2)
 	}
 	return level(i)
@@ -73,6 +78,7 @@ type Need struct {
 	lock    string      // tests with the same lock run one at a time
 	weight  int         // share of the budget, in POPs
 	variant bool        // it chooses the test at levelVariants
+	landing bool        // it chooses the test for a landing
 }
 
 var (
@@ -85,6 +91,9 @@ var (
 	Quiet = Need{name: "a quiet machine", level: levelAll, weight: quietMachine}
 	// Machine is for a test that loads the machine, and has an upper bound on time. It runs alone.
 	Machine = Need{name: "the machine for itself", level: levelAll, lock: "machine", weight: wholeMachine}
+	// Landing is for a test that every change must pass, with its subtests. A plain .ci/run leaves out each test
+	// that lacks it, unless "go test ./..." runs that test.
+	Landing = Need{landing: true}
 	// Variant is for a further form of a test, which runs before a release.
 	Variant = Need{name: "a run of the variants", level: levelVariants, variant: true}
 	// Stopwatch is for a test with an upper bound on time that is too long to run alone in every run.
@@ -154,6 +163,7 @@ func Declare(t *testing.T, needs ...Need) {
 	if chosenLevel() == levelVariants && !isVariant && !isSubtest {
 		t.Skip("the test has no variant; EDGEPROXY_TEST=all runs it")
 	}
+	chooseForLanding(t, needs)
 	Check(t, needs...)
 	t.Parallel()
 	pprof.SetGoroutineLabels(pprof.WithLabels(t.Context(), pprof.Labels(ProfileLabel, t.Name())))
@@ -177,9 +187,10 @@ func Check(t testing.TB, needs ...Need) {
 }
 
 // Slow skips a package's test that takes over 0.3 s, unless -run or EDGEPROXY_TEST is given.
-// Unlike a test that needs Time, it keeps its place among the package's tests.
-func Slow(t *testing.T) {
+// Unlike a test that needs Time, it keeps its place among the package's tests. The only need that it takes is Landing.
+func Slow(t *testing.T, needs ...Need) {
 	t.Helper()
+	chooseForLanding(t, needs)
 	if chosenLevel() == levelPlain && flag.Lookup("test.run").Value.String() == "" {
 		t.Skip(`the test is slow; "go test -run ." runs it`)
 	}

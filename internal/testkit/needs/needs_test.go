@@ -133,6 +133,36 @@ func TestSkipNamesTheNeed(t *testing.T) {
 	}
 }
 
+func TestLandingLeavesOutTestsThatDoNotDeclareIt(t *testing.T) {
+	isLeftOut := func(t *testing.T, needs ...Need) bool {
+		r := &recorder{TB: t}
+		chooseForLanding(r, needs)
+		return r.skipped != ""
+	}
+	for name, c := range map[string]struct {
+		mode                    string
+		needs                   []Need
+		isLeftOut, isSubLeftOut bool
+	}{
+		"with Landing":          {"landing", []Need{Landing, Time}, false, false},
+		"without it":            {"landing", []Need{Time}, true, true},
+		"a variant":             {"landing", []Need{Variant}, false, true},
+		"without it, under all": {"all", []Need{Time}, false, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Setenv("EDGEPROXY_TEST", c.mode)
+			if got := isLeftOut(t, c.needs...); got != c.isLeftOut {
+				t.Errorf("left out: %t, want %t", got, c.isLeftOut)
+			}
+			t.Run("subtest", func(t *testing.T) {
+				if got := isLeftOut(t); got != c.isSubLeftOut {
+					t.Errorf("left out: %t, want %t", got, c.isSubLeftOut)
+				}
+			})
+		})
+	}
+}
+
 func TestOnlyVariantsAreTimed(t *testing.T) {
 	for mode, want := range map[string]bool{"all": false, "variants": true} {
 		t.Run(mode, func(t *testing.T) {
@@ -148,7 +178,7 @@ func TestOnlyVariantsAreTimed(t *testing.T) {
 func TestUnknownLevelIsAnError(t *testing.T) {
 	t.Setenv("EDGEPROXY_TEST", "locl")
 	out, err := exec.Command(os.Args[0], "-test.run=^$").CombinedOutput()
-	if err == nil || !strings.Contains(string(out), `"locl" is unknown: use local, all or variants`) {
+	if err == nil || !strings.Contains(string(out), `"locl" is unknown: use local, landing, all or variants`) {
 		t.Errorf("%v: %s", err, out)
 	}
 }

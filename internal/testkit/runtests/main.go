@@ -37,7 +37,7 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "%s%s%s\n%s\n", r.cpu, r.slowest(), r.timeAlone(), r.counts())
+	fmt.Fprintf(out, "%s%s%s%s\n%s\n", r.cpu, r.slowest(), r.timeAlone(), r.leftOutLine(), r.counts())
 	if reasons := r.reasons(); len(reasons) > 0 {
 		return fmt.Errorf("tests failed:\n  %s", strings.Join(reasons, "\n  "))
 	}

@@ -61,6 +61,7 @@ func (f failure) excerpt() (text string) {
 type results struct {
 	out             io.Writer
 	passed, skipped int
+	leftOut         int // the skipped tests that lack needs.Landing
 	failures        []failure
 	output          map[testID]*strings.Builder // while they run
 	alone           []testID                    // the tests that had the machine for themselves
@@ -124,6 +125,8 @@ func (r *results) addAttr(id testID, e event) {
 	switch e.Key {
 	case needs.AttrAlone:
 		r.alone = append(r.alone, id)
+	case needs.AttrLeftOut:
+		r.leftOut++
 	case needs.AttrRan:
 		r.ran[id], _ = time.ParseDuration(e.Value)
 	case needs.AttrMissing:
@@ -234,6 +237,14 @@ func (r *results) timeAlone() string {
 		total += r.ran[id]
 	}
 	return fmt.Sprintf("\n%d tests ran alone, for %s.\n", len(r.alone), total)
+}
+
+// leftOutLine returns a line with the number of tests that a landing has left out, or "" if there are none. .ci/run reads it.
+func (r *results) leftOutLine() string {
+	if r.leftOut == 0 {
+		return ""
+	}
+	return fmt.Sprintf("\nTests that are left out: %d\n", r.leftOut)
 }
 
 // slowest returns a line for each of the 20 slowest tests.

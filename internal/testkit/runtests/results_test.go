@@ -124,3 +124,10 @@ Seconds of CPU time, without containers:
 		t.Errorf("the table is %s, want %s; the output is %q", got, want, &out)
 	}
 }
+
+func TestLeftOutTestsAreCountedAndDoNotFail(t *testing.T) {
+	r := played(t, new(strings.Builder), "attr a TestA left-out=true", "skip a TestA ", "attr b TestB/x left-out=true", "skip b TestB/x ", "skip b TestC ")
+	if got, want := r.leftOutLine(), "\nTests that are left out: 2\n"; got != want || len(r.reasons()) > 0 {
+		t.Errorf("%q, want %q; failures: %q", got, want, r.reasons())
+	}
+}

@@ -73,7 +73,7 @@ var stillOpen = map[string]struct{ sample, all int }{
 //
 //	go test ./node/internal/admin -run TestMerges -v -all-pairs
 func TestMerges(t *testing.T) {
-	needs.Slow(t)
+	needs.Slow(t, needs.Landing)
 	var mu sync.Mutex
 	counts, pairs := map[string]int{}, 0
 	t.Run("set-ups", func(t *testing.T) {

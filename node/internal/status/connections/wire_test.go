@@ -39,7 +39,7 @@ func (e *echo) Send(peer, key string, body []byte) {
 }
 
 func TestQuestionsKeepTheirReleasedBytes(t *testing.T) {
-	needs.Slow(t)
+	needs.Slow(t, needs.Landing)
 	ctx, e := t.Context(), &echo{sent: make(chan string, 100)}
 	e.exchange = questions.New(e)
 	router := route.NewRouter(route.NewAffinity(0, 0))
