@@ -1,6 +1,6 @@
 // Package clustertests tests whole POPs from outside: with the built program, real processes and
 // real sockets. Package harness starts the POPs, backends and clients. Package needs decides which
-// tests run, and when. The tests are in folders:
+// tests run, and when. The tests are in folders, and ".ci/run FOLDER" runs one:
 //
 //	backends     how backends are registered, checked and chosen
 //	lifecycle    steady clients through all that an operator does
