@@ -72,6 +72,11 @@ func testsByName(t *testing.T) map[string][]string {
 
 // isLeftOut reports whether a test needs Landing to be in a plain .ci/run, and lacks it.
 func isLeftOut(path, body string) bool {
-	hasNeeds := strings.HasPrefix(path, "cluster-tests/") || strings.Contains(body, "needs.Slow(") || strings.Contains(body, "needs.Declare(")
-	return hasNeeds && !strings.Contains(body, "needs.Landing")
+	hasNeeds := strings.HasPrefix(path, "cluster-tests/") || strings.Contains(body, "needs.")
+	for line := range strings.Lines(body) {
+		if strings.Contains(line, "needs.Landing") && !strings.Contains(line, "needs.Variant") {
+			return false
+		}
+	}
+	return hasNeeds
 }

@@ -15,7 +15,7 @@ import (
 
 // TestComposeLab runs that section of the README with a Docker engine of its own. TestLabVariant also plays the scenarios in the lab.
 func TestComposeLab(t *testing.T) {
-	needs.Declare(t, needs.Landing, needs.CPU, needs.Root, needs.Docker, needs.Debian("docker-compose"))
+	needs.Declare(t, needs.Landing, needs.CPU, needs.Root, needs.Docker, needs.Debian("docker-compose", "procps"))
 	l := newComposeLab(t)
 	l.runFromREADME("docker compose up")
 	l.run("nsenter --net=/run/netns/" + l.netns + " sysctl -w net.ipv4.ip_forward=0") // this engine has no firewall that keeps its networks apart

@@ -6,7 +6,6 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
@@ -66,7 +65,7 @@ func startEngine(t *testing.T, netns string) string {
 // startIn runs a program in a network namespace until the test ends.
 func startIn(t *testing.T, netns string, args ...string) {
 	cmd, log := exec.Command("nsenter", append([]string{"--net=/run/netns/" + netns}, args...)...), &harness.LogBuffer{}
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = log, log, time.Second
+	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = log, log, harness.WaitTimeout
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}

@@ -2,7 +2,6 @@ package backends
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -19,8 +18,8 @@ func TestLeasesKeepALimitInALargeMesh(t *testing.T) {
 	harness.MustRunAt(t, m.POPs[0], "backend add db --app myapp --region sa --pop= --addr %s --hard %d", harness.StartBackend(t, "db", "sa").Addr, dbLimit)
 	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, "db", "up")
 	addSingleSlot(t, m.POPs[0])
-	lender := awaitLender(t, m.POPs)
-	others := slices.DeleteFunc(slices.Clone(m.POPs), func(p *harness.POP) bool { return p == lender })
+	lender, others := m.POPs[0], m.POPs[1:] // only the first POP is in the backend's region
+	awaitLender(t, lender, m.POPs)
 	harness.CloseAll(fillDB(t, others...))
 	killSuccessor := func(t testing.TB) {
 		if err := syscall.Kill(lender.PID, syscall.SIGKILL); err != nil {
@@ -52,20 +51,18 @@ func addSingleSlot(t *testing.T, p *harness.POP) {
 	harness.MustRunAt(t, p, "backend add small --app small --region sa --pop= --addr %s --hard 1", harness.StartBackend(t, "small", "sa").Addr)
 }
 
-// awaitLender waits until two POPs name the same lender for the backend of addSingleSlot, and returns it.
-func awaitLender(t *testing.T, pops []*harness.POP) (lender *harness.POP) {
+// awaitLender waits until the POPs agree that lender lends the slot of addSingleSlot. The POP that holds the slot names no lender.
+func awaitLender(t *testing.T, lender *harness.POP, pops []*harness.POP) {
 	t.Helper()
 	harness.Eventually(t, harness.WaitTimeout, func() error {
 		var said string
 		for _, p := range pops {
 			said += p.MustRun(t, "explain", "192.0.2.1", "--app", "small", "--json")
 		}
-		for _, lender = range pops {
-			if strings.Count(said, fmt.Sprintf(`"lender": %q`, lender.Node)) >= 2 {
-				return nil
-			}
+		named, agreeing := strings.Count(said, `"lender":`), strings.Count(said, fmt.Sprintf(`"lender": %q`, lender.Node))
+		if agreeing < len(pops)-1 || agreeing < named {
+			return fmt.Errorf("the POPs do not agree on the lender %s: %s", lender.Node, said)
 		}
-		return fmt.Errorf("no two POPs name the same lender: %s", said)
+		return nil
 	})
-	return lender
 }

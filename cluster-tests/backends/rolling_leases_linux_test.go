@@ -33,7 +33,7 @@ func TestRollingUpgradeWithLeasesAndASleeper(t *testing.T) {
 			visitDuring(t, m.POPs, func() {
 				wakeDuring(t, sleeper, m.POPs, func() { p.Upgrade(t) })
 			})
-			awaitLender(t, m.POPs)
+			awaitLender(t, m.POPs[0], m.POPs) // only that POP is in the backends' region
 			harness.Eventually(t, harness.WaitTimeout, sleeper.CheckStopped)
 		}
 	}

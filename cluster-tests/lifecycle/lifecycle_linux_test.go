@@ -100,6 +100,9 @@ var groups = map[string][]event{
 		{"restart while cut off with policies", restartCutOff},
 		{"POP added with policies", addPOP},
 	},
+	"detour": { // short, because every landing has it
+		{"cut", cutBothWays},
+	},
 	"paths": {
 		{"cut", cutBothWays},
 		{"one-way cut", cutOneWay},
@@ -141,7 +144,7 @@ func TestLifeCycle(t *testing.T) {
 	}
 	for _, name := range harness.SortedKeys(groups) {
 		t.Run(name, func(t *testing.T) {
-			if name == "paths" { // it shows the detours that the design promises
+			if name == "detour" {
 				needs.Declare(t, needs.Landing)
 			} else {
 				needs.Declare(t)

@@ -6,7 +6,7 @@ import "strings"
 const restrictPrefix = "restrict_"
 
 // Fence is an option of services in stored rows of 0.9 to 1.1. It has no effect, and must not close the app as an unknown
-// restriction. Its row stays, like every stored row.
+// restriction.
 const Fence = "restrict_send_expect"
 
 // Restricts reports whether the option of this name restricts access. A POP that cannot use such an option

@@ -50,7 +50,7 @@ func execute(ctx context.Context, within time.Duration, stdin string, args ...st
 	defer cancel()
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	cmd.Stdin = strings.NewReader(stdin)
-	cmd.WaitDelay = time.Second
+	cmd.WaitDelay = WaitTimeout // it also limits the copying of the output, which a busy machine delays
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	var errs strings.Builder
 	cmd.Stderr = &errs

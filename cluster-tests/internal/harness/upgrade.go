@@ -25,7 +25,7 @@ func (p *POP) Upgrade(t testing.TB) {
 // UpgradeWithOverlap is Upgrade without the wait, so the old process may still accept clients.
 func (p *POP) UpgradeWithOverlap(t testing.TB) {
 	t.Helper()
-	code, out, stderr := runToEnd(t, p.commandOf(Binary, "pop", "upgrade", "--api", p.APIAddr()))
+	code, out, stderr := p.Run(t, "pop", "upgrade", "--api", p.APIAddr())
 	if code != 0 {
 		t.Fatalf("upgrade ended with %d: %s%s", code, out, stderr)
 	}

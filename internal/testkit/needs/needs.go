@@ -7,7 +7,7 @@
 //
 //	(empty)   those without needs, in their short forms; without -run, not those that are Slow
 //	local     also those that need only Time or CPU
-//	landing   only the tests that declare Landing, whatever else they need
+//	landing   of the tests that begin with Declare or Slow, only those that declare Landing
 //	all       every test that does not need Variant
 //	variants  of the tests that begin with Declare, only those that need Variant or Stopwatch
 //

@@ -141,8 +141,8 @@ func (e *expeller) cutOff(ctx context.Context) (api.Expulsion, error) {
 	return e.describe(proved), nil
 }
 
-// refuseTooOld returns an error if a POP that would get the new cluster key is too old for this one. Such a POP has no
-// stream on which it could get the key.
+// refuseTooOld returns an error if a POP that would get the new cluster key is too old for this one. This POP has no
+// stream on which it could send the key there.
 func refuseTooOld(list *poplist.List, getsKey func(name string) bool) error {
 	names := slices.DeleteFunc(list.Below(protocol.Oldest), func(name string) bool { return !getsKey(name) })
 	if len(names) == 0 {
