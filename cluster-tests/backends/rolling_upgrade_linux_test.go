@@ -98,7 +98,7 @@ func startRollingMesh(t *testing.T, program string) *rollingMesh {
 	for _, p := range m.POPs {
 		m.addBehindLink(t, "chat", p, m.chat.handler(p.Node))
 	}
-	m.run(t, "service add myapp --affinity-ttl 0")
+	m.run(t, "service add myapp --default --affinity-ttl 0")
 	m.run(t, "backend add db --app myapp --region eu --pop %s --addr %s --hard %d", m.POPs[0].Node, harness.StartBackendOn(t, "db", "eu", m.network.HostAddr()), dbLimit)
 	m.awaitCertificate(t, "")
 	return m

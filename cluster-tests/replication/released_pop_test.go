@@ -101,7 +101,7 @@ func TestExactlyTheOptionsThatTheLastReleaseLacksAreNew(t *testing.T) {
 	old := harness.NewPOP(t)
 	old.Program = harness.BuildLastRelease(t)
 	for table, command := range map[string]string{"services": "service", "backends": "backend"} {
-		help := old.MustRun(t, command, "set", "--help")
+		help := old.MustRun(t, command, "set", "--help=all")
 		for _, option := range mesh.Tables.Get(table).Options {
 			isKnown := regexp.MustCompile(`(?m)^ +--` + option.Flag + `[ \[]`).MatchString(help)
 			if option.Flag != "" && option.IsNew == isKnown {
