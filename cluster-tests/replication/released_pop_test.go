@@ -80,7 +80,7 @@ func TestUnsetSoftLimitBesideTheLastRelease(t *testing.T) {
 	old.Program = harness.BuildLastRelease(t)
 	m.Start(t)
 	harness.MustRunAt(t, today, "backend add web-1 --app web --region eu --addr %s --soft 7", harness.RefusingAddr(t))
-	today.MustRun(t, "backend", "set", "web-1", "--soft", "", "--wait", "60s")
+	today.MustRun(t, "backend", "set", "web-1", "--soft", "")
 	harness.WaitForResult(t, "SELECT soft_limit IS NULL FROM backends", "1", m.POPs...)
 
 	for _, exporter := range m.POPs {
@@ -90,7 +90,7 @@ func TestUnsetSoftLimitBesideTheLastRelease(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "mesh.yaml")
 		harness.Overwrite(t, file, []byte(exporter.MustRun(t, "export")))
 		for _, p := range m.POPs {
-			p.MustRun(t, "apply", file, "--prune", "--dry-run") // a difference is exit code 3
+			p.MustRun(t, "apply", file, "--prune", "--dry-run") // it fails if there is a difference
 		}
 	}
 }
