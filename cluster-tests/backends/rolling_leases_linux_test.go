@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
@@ -16,9 +17,10 @@ import (
 // POP by POP. Meanwhile clients queue for leased slots, and others wake a backend whenever it sleeps. No client fails.
 // After each step the POPs agree on the lender, and the backend falls asleep, for which all POPs must report.
 func TestRollingUpgradeWithLeasesAndASleeper(t *testing.T) {
-	needs.Declare(t, needs.Landing, needs.Time)
+	needs.Declare(t, needs.Landing, needs.Time, needs.Hosts)
 	released := harness.BuildLastRelease(t)
-	m := harness.PlanMesh(t, 3, harness.FanoutLimit+"=2", harness.NoHealthChecks, harness.LongConnectTimeout, "EDGEPROXY_APP=web", "EDGEPROXY_BACKEND_WAIT_SECS=60")
+	m := harness.PlanMesh(t, 3, harness.FanoutLimit+"=2", harness.NoHealthChecks, harness.LongConnectTimeout, harness.AllowLoopback,
+		"EDGEPROXY_APP=web", "EDGEPROXY_BACKEND_WAIT_SECS=60")
 	for _, p := range m.POPs {
 		p.Program = filepath.Join(t.TempDir(), "edgeproxy")
 		installProgram(t, p, released)
@@ -48,7 +50,7 @@ func addLeasedAppAndSleeper(t *testing.T, m *harness.Mesh) *harness.Sleeper {
 	harness.MustRunAt(t, first, "service add web --mode tcp --http --affinity-ttl 0")
 	harness.MustRunAt(t, first, "backend add web-1 --app web --region sa --pop= --addr %s --hard 5", worker)
 	harness.MustRunAt(t, first, "route set web /model --to model --wait 60s")
-	sleeper := harness.NewSleeper(t, "model-1", "127.0.0.1")
+	sleeper := harness.NewSleeper(t, "model-1", testkit.NewHost()) // at 127.0.0.1 its port could be that of a POP
 	sleeper.RunAgent(t, first, "model")
 	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, sleeper.ID, "asleep")
 	return sleeper
