@@ -24,7 +24,7 @@ import (
 	"github.com/google/pprof/profile"
 )
 
-// Kind is what has used CPU time.
+// Kind says which part of a test has used CPU time: its goroutines, or one sort of process.
 type Kind string
 
 const (
