@@ -12,7 +12,7 @@ var (
 	descMembers    = desc("members", "POPs of the mesh by status, including this POP.", "status")
 	descRecords    = desc("records", "Number of database rows that are replicated between the POPs.")
 	descTombstones = desc("records_deleted", "Deleted rows (tombstones) that are kept until every POP has seen the deletion.")
-	descKept       = desc("records_kept", "Tombstones of rows that operators have removed. They stay for 30 days, so that no old copy brings a row back.")
+	descKept       = desc("records_kept", "Tombstones of rows that operators have removed. They stay, so that no old copy brings a row back.")
 	descQuarantine = desc("records_quarantined", "Replicated changes (records) that are held back in quarantine because their timestamp is in the future.")
 	descMissing    = desc("records_missing", "Writes that other POPs have and this POP has not received yet.")
 	descApplied    = desc("records_applied_total", "Changes (records) from other POPs that changed a row.")
