@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
+	"github.com/edgeproxy/edgeproxy/crdt/history"
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
@@ -283,4 +284,38 @@ func TestPOPThatJoinedBeforeMeshTimeWentBackNotesConflicts(t *testing.T) {
 	b.run("UPDATE services SET listen = ':3'")
 	a.pull(b, 1<<20)
 	a.wantNotes("changed at two POPs")
+}
+
+func TestARemovalWinsOverTheReplaceOfAService(t *testing.T) {
+	pops := newPOPsWithDB(t, "a", "b")
+	a, b := pops[0], pops[1]
+	a.run(removeDB)
+	b.run("INSERT OR REPLACE INTO services (app, listen) VALUES ('db', ':5433')")
+	exchange(a, b)
+	a.wantDB(false)
+	b.wantDB(false)
+}
+
+func TestTheUndoOfARemovalKeepsAConcurrentChangeOfRoutes(t *testing.T) {
+	const setRoutes = "INSERT INTO options VALUES ('services/db/restrict_routes', '%s') ON CONFLICT DO UPDATE SET value = excluded.value"
+	const narrowed = "/admin allow=DE"
+	for _, undoerPullsFirst := range []bool{false, true} {
+		pops := newPOPsWithDB(t, "a", "b")
+		a, b := pops[0], pops[1]
+		a.run(fmt.Sprintf(setRoutes, "/admin allow=DE,FR"))
+		b.pull(a, 1<<20)
+		b.run(fmt.Sprintf(setRoutes, narrowed))
+		a.run(removeDB + "; " + removeOptions)
+		removal := must(a.Changes(t.Context(), ChangeQuery{Limit: 1}))[0]
+		must(a.Undo(t.Context(), []string{removal.ID}, history.Author{}, true, nil))
+		if !undoerPullsFirst {
+			a, b = b, a
+		}
+		exchange(a, b)
+		for _, p := range pops {
+			if got := cell(t, p.path, "SELECT value FROM options"); got != narrowed {
+				t.Errorf("%s has the routes %q, want %q", p.life.Node, got, narrowed)
+			}
+		}
+	}
 }
