@@ -51,6 +51,10 @@ func (s *Store) copyRecordsLocked(ctx context.Context) {
 		k.tables[table] = t
 	}
 	s.replica.copied = k
+	// lastRows must not be behind these records, or its rows would count as edits.
+	if img, err := (rowReader{s.writer, s.readOnly}).read(ctx, Moment{}, Moment{}, changedBackends{unknown: true}); err == nil {
+		s.lastRows.update(img)
+	}
 }
 
 // write inserts the records into the new file.
