@@ -71,6 +71,18 @@ func IgnoredRow(row crdt.Key, app, removedAt, fileAt string) Note {
 	return Note{Removed: row, App: app, Text: text}
 }
 
+// ForkedRemoval returns the note about a service that a removal in another mesh has deleted. change is the ID of that
+// removal, or "" if it is not known.
+func ForkedRemoval(service crdt.Key, removedAt, change string) Note {
+	remedy := `"edgeproxy undo" that removal`
+	if change != "" {
+		remedy = "run: edgeproxy undo " + change
+	}
+	text := fmt.Sprintf("%s was removed at %s, and that also deletes its copy in the mesh on the other side of a restore; if you need the service, %s",
+		nameOf(service), removedAt, remedy)
+	return Note{Removed: service, App: idOf(service), Text: text}
+}
+
 // nameOf returns a text such as "service web". It leaves out the id of a client rule, which can be a client's address.
 func nameOf(row crdt.Key) string {
 	if row.Table == "client_rules" {

@@ -21,6 +21,9 @@ type pop struct {
 	untimed func() bool
 	heard   func() bool
 	span    func() int64
+
+	mesh          Mesh
+	hasSilentPeer func() bool
 }
 
 func wall() int64 { return time.Now().UnixMilli() }
@@ -40,6 +43,7 @@ func (p *pop) begin() Begun {
 		Life: p.life,
 		Save: func(l Life) error { p.life = l; return nil },
 		Now:  func() int64 { return p.now() }, History: p.history, Untimed: p.untimed, Heard: p.heard, Span: p.span,
+		Mesh: p.mesh, HasSilentPeer: p.hasSilentPeer,
 	})
 	if err != nil {
 		p.t.Fatal(err)

@@ -64,15 +64,15 @@ func TestFirstFileAgainstRemovals(t *testing.T) {
 	needs.Slow(t)
 	guards := []string{addDB, addPrivate, addRule("rule", "db", "NULL")}
 	removeGuards := []string{removeDB, "DELETE FROM options", "DELETE FROM client_rules"}
-	const allGuards = "db rule services/db/restrict_private"
 	for name, c := range map[string]struct {
 		mesh, file []string // the backends of db beside the guards
 		remove     string   // a backend of the mesh, with the guards
 		want       string
+		marks      string
 		notes      int
 	}{
 		"a removed app stays away":            {mesh: []string{"a"}, file: []string{"a"}, remove: "a", notes: 3},
-		"a new backend brings its guards":     {mesh: []string{"a"}, file: []string{"a", "b"}, remove: "a", want: "b " + allGuards, notes: 1},
+		"a new backend brings only the rule":  {mesh: []string{"a"}, file: []string{"a", "b"}, remove: "a", want: "b rule", marks: "closed/db", notes: 2},
 		"the mesh has the same backend":       {mesh: []string{"a"}, file: []string{"a"}, want: "a", notes: 2},
 		"the mesh serves the app without one": {mesh: []string{"a"}, file: []string{"b"}, want: "a b", notes: 2},
 	} {
@@ -92,12 +92,33 @@ func TestFirstFileAgainstRemovals(t *testing.T) {
 				if got := cell(p.t, p.path, listRows); got != c.want {
 					p.t.Fatalf("%s has %q, want %q", p.life.Node, got, c.want)
 				}
+				if got := cell(p.t, p.path, "SELECT coalesce(group_concat(id), '') FROM default_apps"); got != c.marks {
+					p.t.Fatalf("%s has the marks %q, want %q", p.life.Node, got, c.marks)
+				}
 				notes := slices.DeleteFunc(p.ConflictNotes(time.Now()), func(n conflicts.Note) bool { return !n.IsLostUpdate() })
 				if p.life.Node == "tokyo" && len(notes) != c.notes {
 					p.t.Fatalf("the new POP has the notes %+v, want %d", notes, c.notes)
 				}
 			})
 		})
+	}
+}
+
+// TestOptionsOfAnIgnoredServiceAreIgnored: their own tombstones have expired.
+func TestOptionsOfAnIgnoredServiceAreIgnored(t *testing.T) {
+	const fiveWeeks = 35 * 24 * 3600 * 1000
+	mesh := newRecordingPopWithClock(t, newPath(t), "lisbon", func() int64 { return wall() - fiveWeeks })
+	mesh.run(addDB, addPrivate)
+	mesh.run(removeDB, removeOptions)
+	mesh.now = wall
+	mesh.confirm()
+	image := newPOPWithFirstFile(t, "denver", wall, addDB, addPrivate, "INSERT INTO options VALUES ('services/other/restrict_private', 'on')")
+	exchange(image, mesh)
+	for _, p := range []*pop{mesh, image} {
+		p.wantRows("services/other/restrict_private")
+		if got := cell(t, p.path, "SELECT id FROM default_apps"); got != "closed/db" {
+			t.Errorf("%s has the mark %q", p.life.Node, got)
+		}
 	}
 }
 
@@ -155,8 +176,8 @@ func TestOutdatedRowAtANewPOPIsRemoved(t *testing.T) {
 	p.wantDB(false)
 }
 
-// TestTwoFirstFilesBringTheirGuard: two machines from one script have met each other before the mesh.
-func TestTwoFirstFilesBringTheirGuard(t *testing.T) {
+// TestTwoFirstFilesCloseTheirApp: two machines from one script have met each other before the mesh.
+func TestTwoFirstFilesCloseTheirApp(t *testing.T) {
 	needs.Slow(t)
 	meetInEachOrder(t, func(t *testing.T) (mesh, other *pop) {
 		mesh = newPOPWithFirstFile(t, "lisbon", wall, addDB)
@@ -164,7 +185,12 @@ func TestTwoFirstFilesBringTheirGuard(t *testing.T) {
 		other = newPOPWithFirstFile(t, "denver", wall, addDB, addBackend("a", "db"))
 		other.pull(newPOPWithFirstFile(t, "tokyo", wall, addDB, addBackend("b", "db")), 1<<20)
 		return mesh, other
-	}, func(p *pop) { p.wantDB(true) })
+	}, func(p *pop) {
+		p.wantDB(false)
+		if got := cell(p.t, p.path, "SELECT id FROM default_apps"); got != "closed/db" {
+			p.t.Fatalf("%s has the mark %q", p.life.Node, got)
+		}
+	})
 }
 
 // TestNewNameOfTheSameMeshRevertsNoRemoval: the row is new to this POP, as that of a cloned disk is, but its sender is not.

@@ -24,6 +24,24 @@ import (
 // KnowsClusterKey reports whether the keyring has this value of the setting cluster_key, or has had it.
 func (r *Replication) KnowsClusterKey(text config.Secret) bool { return r.clusterKeys.Knows(text) }
 
+// meshIdentity implements sqlite.Mesh with the IDs of the cluster keys. A POP without a key is a mesh of its own.
+type meshIdentity struct{ r *Replication }
+
+func (m meshIdentity) isAlone() bool {
+	return m.r.cfg.Settings.ClusterKey == "" && !m.r.cfg.Settings.Insecure
+}
+
+func (m meshIdentity) ID() string {
+	if m.isAlone() {
+		return "POP " + m.r.cfg.Life.Node
+	}
+	return m.r.clusterKeys.Credentials.Keyring().Primary().ID()
+}
+
+func (m meshIdentity) HasHad(id string) bool {
+	return id == m.ID() || !m.isAlone() && m.r.clusterKeys.Credentials.Keyring().Knows(id)
+}
+
 // keyUsers implements clusterkeys.Users.
 type keyUsers struct{ r *Replication }
 

@@ -41,6 +41,7 @@ func (r *Replication) runMaintenance(ctx context.Context) {
 			if r.timeUnknown() || r.isPaused() { // a release would make records of local writes, and so would the check
 				continue
 			}
+			r.logRetry(ctx, "ID of the cluster key", r.db.Store.UpdateMeshID(ctx))
 			applied, err := r.db.Store.Release(ctx)
 			r.onApplied("quarantine", applied)
 			r.logRetry(ctx, "records in quarantine", err)
