@@ -84,7 +84,7 @@ var topics = map[string]topic{
 	"pop members":   {"`--help` for the columns", nil},
 	"probe":         {"`--help` for the columns", nil},
 	"requests":      {"[the guide](../guides/requests.md)", []string{"A time is"}},
-	"restore":       {"[backups in a mesh](../guides/backup.md#return-to-a-backup)", []string{"The default is"}},
+	"restore":       {"[backups in a mesh](../guides/backup.md#return-to-a-backup)", []string{"The database is"}},
 	"route set":     {"[Routes](routes.md)", []string{"--user asks"}},
 	"service add":   {"[Services](services.md), [HTTP](http.md) and [health checks](health-checks.md#health-checks)", []string{"Services with --mode"}},
 	"service list":  {"`--help` for the columns", nil},

@@ -183,7 +183,7 @@ func TestAdoption(t *testing.T) {
 }
 
 // TestReplacedByHand: if edgeproxy did not write the new file, different rows count as
-// written now, and missing ones are restored.
+// written now, and missing ones are restored. A table that it lacks keeps its rows.
 func TestReplacedByHand(t *testing.T) {
 	for _, inPlace := range []bool{false, true} {
 		t.Run(fmt.Sprint("in place ", inPlace), func(t *testing.T) {
@@ -206,7 +206,7 @@ func TestReplacedByHand(t *testing.T) {
 			pollChange(t, p.Store)
 			columns := newestColumns(p.takeLocalChanges())
 			begun, is := p.Rebegun()
-			if !inPlace && (columns != "new "+everyColumn+"; sa-node-1 weight" || begun.NewEpoch || begun.Restored != 3) {
+			if !inPlace && (columns != "new "+everyColumn+"; sa-node-1 weight" || begun.NewEpoch || begun.Restored != 2) {
 				t.Errorf("new records: %q, %+v", columns, begun)
 			}
 			if !is || inPlace != begun.NewEpoch {
@@ -378,7 +378,7 @@ func TestRestoreAsWritten(t *testing.T) {
 	}
 	raw(t, q.path, "UPDATE backends SET weight = 9 WHERE id = 'us-node-1'")
 	q.takeLocalChanges()
-	if err := Restore(t.Context(), p.path, backup, true); err != nil {
+	if _, err := RestoreRows(t.Context(), p.path, backup, RowRestore{AsWritten: true}); err != nil {
 		t.Fatal(err)
 	}
 	p.takeLocalChanges()

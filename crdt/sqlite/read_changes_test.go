@@ -117,7 +117,9 @@ func TestReadChanges(t *testing.T) {
 			case 13:
 				if _, err := identify(backup); err == nil {
 					p.takeLocalChanges()
-					if err := Restore(t.Context(), p.path, backup, n%2 == 0); err != nil {
+					if n%2 == 0 {
+						must(RestoreRows(t.Context(), p.path, backup, RowRestore{AsWritten: true, Prune: n%4 == 0}))
+					} else if err := Overwrite(t.Context(), p.path, backup); err != nil {
 						r.Fatal(err)
 					}
 				}

@@ -33,7 +33,7 @@ func TestRestoreKeepsRights(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := admin.RestoreBackup(t.Context(), link, copied, false); err != nil {
+	if _, err := admin.RestoreBackup(t.Context(), link, copied, admin.RestoreOptions{}); err != nil {
 		t.Fatal(err)
 	}
 	after, err := os.Stat(real)

@@ -271,6 +271,6 @@ func apply(file string) command {
 var backUp = command{"backup", func(ctx context.Context, p *pop) error { return p.store.Backup(ctx, p.path+".copy") }}
 
 var restoreAsWritten = command{"restore --as-written", func(ctx context.Context, p *pop) error {
-	_, err := admin.RestoreBackup(ctx, p.path, p.path+".copy", true)
+	_, err := admin.RestoreBackup(ctx, p.path, p.path+".copy", admin.RestoreOptions{AsWritten: true})
 	return err
 }}
