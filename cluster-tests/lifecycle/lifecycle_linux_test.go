@@ -33,6 +33,7 @@ var groups = map[string][]event{
 		{"options", changeEachOption},
 		{"service added and removed", addAndRemoveService},
 		{"service removed while cut off", removeWhileCutOff},
+		{"restore while cut off", restoreWhileCutOff},
 	},
 	"cache": {
 		{"cache", setCache},
