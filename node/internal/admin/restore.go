@@ -29,6 +29,7 @@ type Restored struct {
 	HasPeers   bool          // the POP knows another one
 	IsReplaced bool          // the database was missing or damaged, or no POP had used it
 	HasChanged bool          // a row is different now
+	IsUndoable bool          // the restore has made a change that the history shows
 }
 
 // RestoreBackup restores the file from into the database db, on which a daemon may run.
@@ -71,7 +72,8 @@ func RestoreBackup(ctx context.Context, db, from string, opts RestoreOptions) (r
 	case err != nil:
 		return r, err
 	case isIntact:
-		r.HasChanged, err = job.merge(ctx, r.HasPeers)
+		hasMerged, hasWritten, err := job.merge(ctx, r.HasPeers)
+		r.HasChanged, r.IsUndoable = hasMerged || hasWritten, hasWritten
 		return r, err
 	case opts.Prune && r.HasPeers:
 		return r, fmt.Errorf("nothing was restored: %s is missing or damaged, so it cannot tell which rows the mesh has\n"+
@@ -102,18 +104,19 @@ func (j restoreJob) isIntact(ctx context.Context) (bool, error) {
 	return err == nil && sqlite.IsReplica(ctx, j.db), err
 }
 
-// merge restores into an intact database, and reports whether a row has changed.
-func (j restoreJob) merge(ctx context.Context, hasPeers bool) (hasChanged bool, err error) {
-	if hasRecords := sqlite.IsReplica(ctx, j.backup); j.opts.AsWritten || !hasRecords {
-		prunes := j.opts.Prune || !j.opts.AsWritten && !hasPeers
-		return sqlite.RestoreRows(ctx, j.db, j.backup, sqlite.RowRestore{AsWritten: true, Prune: prunes})
+// merge restores into an intact database. It reports whether the backup's records have changed a row, and whether
+// a change of this POP has.
+func (j restoreJob) merge(ctx context.Context, hasPeers bool) (hasMerged, hasWritten bool, err error) {
+	asWritten := j.opts.AsWritten || !sqlite.IsReplica(ctx, j.backup) // the rows of a file made by hand have no timestamps
+	if !asWritten {
+		hasMerged, err = sqlite.MergeBackup(ctx, j.db, j.backup, j.dir)
+		if err != nil || hasPeers {
+			return hasMerged, false, err
+		}
 	}
-	hasMerged, err := sqlite.MergeBackup(ctx, j.db, j.backup, j.dir)
-	if err != nil || hasPeers {
-		return hasMerged, err
-	}
-	hasReturned, err := sqlite.RestoreRows(ctx, j.db, j.backup, sqlite.RowRestore{Prune: true})
-	return hasMerged || hasReturned, err
+	returnsAlone := !hasPeers && !j.opts.AsWritten
+	hasWritten, err = sqlite.RestoreRows(ctx, j.db, j.backup, sqlite.RowRestore{AsWritten: asWritten, Prune: j.opts.Prune || returnsAlone})
+	return hasMerged, hasWritten, err
 }
 
 // replace puts the backup in the place of the database. With AsWritten the backup loses its records, like a file that no
@@ -162,6 +165,8 @@ func restoreError(from string, err error) error {
 		return fmt.Errorf("cannot restore from %s: there is no such file: %s", from, another)
 	case missing == nil && !info.Mode().IsRegular():
 		return fmt.Errorf("cannot restore from %s: not a regular file: %s", from, another)
+	case errors.Is(err, sqlite.ErrFull):
+		return fmt.Errorf("cannot restore from %s: %w: free space for some copies of it beside the database; nothing was changed", from, sqlite.ErrFull)
 	case errors.Is(err, sqlite.ErrDamaged):
 		return fmt.Errorf("cannot restore from %s: %w: %s", from, sqlite.ErrDamaged, another)
 	}

@@ -41,10 +41,12 @@ func (r *Replication) runMaintenance(ctx context.Context) {
 			if r.timeUnknown() || r.isPaused() { // a release would make records of local writes, and so would the check
 				continue
 			}
-			r.logRetry(ctx, "ID of the cluster key", r.db.Store.UpdateMeshID(ctx))
 			applied, err := r.db.Store.Release(ctx)
 			r.onApplied("quarantine", applied)
 			r.logRetry(ctx, "records in quarantine", err)
+			if err == nil { // otherwise it would log the same fault again
+				r.logRetry(ctx, "ID of the cluster key", r.db.Store.UpdateMeshID(ctx))
+			}
 			if time.Since(keysReleasedAt) >= keyReleaseInterval {
 				r.logRetry(ctx, "keys of silent POPs", r.releaseKeysOfSilentPOPs(ctx))
 				keysReleasedAt = time.Now()
