@@ -70,8 +70,9 @@ func TestFirstFileAfterRemovals(t *testing.T) {
 	first.MustRun(t, "client", "forget", "203.0.113.7")
 
 	next.Start(t)
-	harness.WaitForResult(t, "SELECT id FROM backends UNION ALL SELECT id FROM options UNION ALL SELECT id FROM client_rules",
-		"admin-2\nservices/admin/restrict_private", m.POPs...)
+	harness.WaitForResult(t, "SELECT id FROM backends UNION ALL SELECT app FROM services UNION ALL SELECT id FROM options UNION ALL SELECT id FROM client_rules",
+		"admin-2", m.POPs...)
+	harness.WaitForResult(t, "SELECT id FROM default_apps WHERE id GLOB '*/admin'", "closed/admin", m.POPs...)
 	harness.Eventually(t, harness.WaitTimeout, func() error {
 		_, out, _ := next.Run(t, "status", "--json")
 		named := []string{"backend shared was removed at " + first.Node, "a client rule was removed", "edgeproxy apply"}
