@@ -31,7 +31,7 @@ func changesEndpoint(set api.Patch) bool {
 // checkSocket returns an error if a patch names a socket of this POP that it must not use. next has the columns of the
 // table backends after the patch.
 func (a *Admin) checkSocket(next mesh.Backend, set api.Patch, create bool) error {
-	if a.cfg.Files == nil || set.Force || !changesEndpoint(set) {
+	if a.cfg.Files == nil || !changesEndpoint(set) {
 		return nil
 	}
 	if old, ok := mesh.SampleBackend(a.router.Snapshot(), next.ID); ok && !create {

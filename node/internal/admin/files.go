@@ -34,7 +34,7 @@ func (a *Admin) checkDirectory(id string, set api.Patch) error {
 		b.At = old.At
 	}
 	b.At = *cmp.Or(set.POP, &b.At)
-	if a.cfg.Files == nil || set.Files == nil || set.Force ||
+	if a.cfg.Files == nil || set.Files == nil ||
 		mesh.Tables.Get("backends").Option("files").Field.Read(&b, *set.Files) != nil || b.Files == "" {
 		return nil
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/history"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/force"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/admin/effects"
 	"github.com/edgeproxy/edgeproxy/node/internal/admin/meshfile"
@@ -48,7 +49,7 @@ func (a *Admin) Apply(ctx context.Context, text []byte, opts api.ApplyOptions) (
 	a.addingFiles.Lock()
 	defer a.addingFiles.Unlock()
 	err = a.db.Write(ctx, func(tx *sqlite.Tx) error {
-		cfg := meshfile.Config{Prune: opts.Prune, Force: opts.Force, Snapshot: a.router.Snapshot(), Regions: a.regions(),
+		cfg := meshfile.Config{Prune: opts.Prune, Force: force.New(ctx, opts.Force), Snapshot: a.router.Snapshot(), Regions: a.regions(),
 			Older: a.cfg.Older, Reserved: a.reserved(), LoopGuard: a.cfg.LoopGuard, Files: a.cfg.Files, NoMarks: a.cfg.NoMarks, Marks: a.marks()}
 		plan, err := file.Plan(tx, cfg)
 		if err != nil {

@@ -6,13 +6,14 @@ import (
 
 	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/force"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/files"
 )
 
 // checkPHP returns an error if a patch leaves a backend whose scripts cannot run. One that does not concern PHP passes,
 // so a drain always works. next has the columns of the table backends after the patch.
-func (a *Admin) checkPHP(next mesh.Backend, set api.Patch, create bool) error {
+func (a *Admin) checkPHP(next mesh.Backend, set api.Patch, create bool, forced force.Flag) error {
 	if cmp.Or(set.PHP, set.Files, set.App, set.POP) == nil && set.SPA == nil {
 		return nil
 	}
@@ -23,10 +24,10 @@ func (a *Admin) checkPHP(next mesh.Backend, set api.Patch, create bool) error {
 	}
 	next.PHP, next.Files = *cmp.Or(set.PHP, &old.PHP), *cmp.Or(set.Files, &old.Files)
 	next.SPA, next.At = *cmp.Or(set.SPA, &old.SPA), *cmp.Or(set.POP, &old.At)
-	if err := files.CheckPHP(&next, snap.Services); err != nil || a.cfg.Files == nil || set.Force {
+	if err := files.CheckPHP(&next, snap.Services); err != nil || a.cfg.Files == nil {
 		return err
 	}
-	return a.cfg.Files.CheckPHPSocket(&next)
+	return forced.Lift(a.cfg.Files.CheckPHPSocket(&next))
 }
 
 // addFirstPHPConnect connects once to the php-fpm of an enabled backend of this POP, and adds the result to v.

@@ -35,7 +35,7 @@ func (s *Server) authorize(endpoints []endpoint) http.Handler {
 		routes.Handle(e.pattern, e.handler)
 		roles[e.pattern] = e.role
 	}
-	next := jsonErrors(routes)
+	next := withForceNotes(jsonErrors(routes))
 	settingsHash, runHash := hashToken(s.cfg.Token), hashToken(s.cfg.RunToken)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		secret := bearerToken(r)

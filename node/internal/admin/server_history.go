@@ -10,6 +10,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/history"
+	"github.com/edgeproxy/edgeproxy/internal/force"
 	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/internal/wire"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -19,7 +20,19 @@ import (
 // called after the change, and sets the headers.
 func (s *Server) watchEffects(w http.ResponseWriter, backends ...string) func() {
 	effects := s.running.WatchEffects(backends...)
-	return func() { w.Header()[api.HeaderWarning], w.Header()[api.HeaderNote] = effects() }
+	return func() {
+		warnings, notes := effects()
+		w.Header()[api.HeaderWarning] = warnings
+		w.Header()[api.HeaderNote] = append(w.Header()[api.HeaderNote], notes...)
+	}
+}
+
+// withForceNotes returns a handler that passes a request to next, and sends a note for each refusal that force has lifted.
+func withForceNotes(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ctx := force.WithReport(r.Context(), func(note string) { w.Header().Add(api.HeaderNote, note) })
+		next.ServeHTTP(w, r.WithContext(ctx))
+	})
 }
 
 // withAuthor returns r with the author of its changes in the context, for the history. token is the

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/force"
 )
 
 // ErrNoMesh is returned by a POP with a read-only database.
@@ -104,21 +105,21 @@ func (a *Admin) AddKey(_ context.Context, text string) (api.ClusterKey, error) {
 }
 
 // UseKey carries out api.Client.UseKey.
-func (a *Admin) UseKey(_ context.Context, id string, force bool) error {
+func (a *Admin) UseKey(ctx context.Context, id string, isForced bool) error {
 	r, err := a.current()
 	if err != nil {
 		return err
 	}
-	return r.clusterKeys.Use(id, force, r.now())
+	return r.clusterKeys.Use(id, force.New(ctx, isForced), r.now())
 }
 
 // RemoveKey carries out api.Client.RemoveKey.
-func (a *Admin) RemoveKey(_ context.Context, id string, force bool) error {
+func (a *Admin) RemoveKey(ctx context.Context, id string, isForced bool) error {
 	r, err := a.current()
 	if err != nil {
 		return err
 	}
-	return r.clusterKeys.Remove(id, force, r.now())
+	return r.clusterKeys.Remove(id, force.New(ctx, isForced), r.now())
 }
 
 // Quarantine carries out api.Client.Quarantine.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/force"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/schema"
 )
@@ -32,7 +33,7 @@ type OptionWriter interface {
 type OptionChange struct {
 	Values map[string]any // by key of the API; other keys are ignored
 	New    bool           // remove what an earlier row of that name has left behind
-	Force  bool           // set an option although a POP does not know it
+	Force  force.Flag     // sets an option although a POP does not know it
 	Older  Older          // nil if no other POPs are known
 }
 
@@ -65,7 +66,7 @@ func PutOptions(tx *sqlite.Tx, owner sqlite.Table, key string, change OptionChan
 
 // CheckKnown returns an error if the change sets an option that a POP does not know. Removing one is always allowed.
 func (change OptionChange) CheckKnown(owner sqlite.Table) error {
-	if change.Force || change.Older == nil {
+	if change.Older == nil {
 		return nil
 	}
 	for _, c := range mesh.Tables.Get(owner.Name).Options {
@@ -73,8 +74,11 @@ func (change OptionChange) CheckKnown(owner sqlite.Table) error {
 			continue
 		}
 		if older := change.Older(); len(older) > 0 {
-			return fmt.Errorf(`%w: %s is not supported by POP %s: upgrade that POP first, or use --force ("force": true in the API)`,
+			refusal := fmt.Errorf(`%w: %s is not supported by POP %s: upgrade that POP first, or use --force ("force": true in the API)`,
 				api.ErrConflict, describe(&c), strings.Join(older, ", "))
+			if err := change.Force.Lift(refusal); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

@@ -10,6 +10,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/force"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/schema"
 	"github.com/edgeproxy/edgeproxy/node/internal/tables"
@@ -41,8 +42,8 @@ func TestPutAndDelete(t *testing.T) {
 		write func(*sqlite.Tx) error
 		want  []string
 	}{
-		{"forced", put("a/b", tables.OptionChange{Values: private, Force: true}), []string{ofAB}},
-		{"another app", put("a", tables.OptionChange{Values: private, Force: true}), []string{ofAB, ofA}},
+		{"forced", put("a/b", tables.OptionChange{Values: private, Force: force.New(t.Context(), true)}), []string{ofAB}},
+		{"another app", put("a", tables.OptionChange{Values: private, Force: force.New(t.Context(), true)}), []string{ofAB, ofA}},
 		{"unknown option", func(tx *sqlite.Tx) error { return tx.Put(sqlite.Options, "services/a/x", nil) }, []string{ofAB, ofA, "services/a/x"}},
 		{"a new service keeps only restrictions", put("a", tables.OptionChange{New: true}), []string{ofAB, ofA}},
 		{"deleted", func(tx *sqlite.Tx) error { _, err := tables.DeleteOptions(tx, sqlite.Services, "a"); return err }, []string{ofAB}},

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/edgeproxy/edgeproxy/internal/force"
 	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"go.yaml.in/yaml/v3"
@@ -47,19 +48,23 @@ func (f *File) addForEachPOP(e *entry) {
 
 // checkApps warns of backends that get no app and do not say so. It refuses a new one in the short form, which has no
 // region, because "pop: eu" for "pop: [eu]" is an easy slip. Stored exports from before 0.6 have such entries on purpose.
-func (f *File) checkApps(p *Plan, stored map[string]*entry, force bool) {
+func (f *File) checkApps(p *Plan, stored map[string]*entry, forced force.Flag) {
 	const risk = "the default listener may serve the backend without the restrictions of any service"
 	var names []string
 	var remedy string // for the first of them
 	for _, e := range f.entries[backendSection] {
 		isNew := stored[e.name] == nil || !stored[e.name].exists
-		switch {
-		case e.namesApp || e.values.text("app") != "":
-		case isNew && e.values["region"] == nil && !e.exported && !force:
-			f.addError(backendSection, e, &mesh.FieldError{Field: "app", Message: "is missing, so " + risk + "; " + e.appRemedy()})
-		default:
-			names, remedy = append(names, e.name), cmp.Or(remedy, e.appRemedy())
+		if e.namesApp || e.values.text("app") != "" {
+			continue
 		}
+		if isNew && e.values["region"] == nil && !e.exported {
+			refusal := &mesh.FieldError{Field: "app", Message: "is missing, so " + risk + "; " + e.appRemedy()}
+			if err := forced.Lift(refusal); err != nil {
+				f.addError(backendSection, e, err)
+				continue
+			}
+		}
+		names, remedy = append(names, e.name), cmp.Or(remedy, e.appRemedy())
 	}
 	if names != nil {
 		p.Warnings = append(p.Warnings, fmt.Sprintf("backend %s gets no app, so %s; %s", human.List(names, maxMistakes), risk, remedy))
@@ -92,16 +97,15 @@ func (p *Plan) deriveRegion(wanted, old values, cfg Config) error {
 		}
 	}
 	wanted["region"] = cmp.Or(region, string(cfg.Snapshot.Self.Region))
-	switch {
-	case region != "":
+	if region != "" {
 		return nil
-	case pop == "" && (!cfg.Force || len(cfg.Regions) > 0):
-		return &mesh.FieldError{Field: "region", Message: "is missing; give a code such as eu, or the backend's POP as pop"}
-	case !cfg.Force && len(cfg.Regions) == 0:
-		return &mesh.FieldError{Field: "region", Message: "is missing, and only a running POP can derive it; give it, or use --force"}
-	case !cfg.Force:
-		remedy := cmp.Or(human.DidYouMean(human.Nearest(pop, maps.Keys(cfg.Regions))), "; let it join first, or give region")
-		return &mesh.FieldError{Field: "pop", Message: fmt.Sprintf("the mesh has no POP %s to take the region from%s", pop, remedy)}
+	}
+	refusal := unknownRegionError(pop, cfg.Regions)
+	if pop == "" && len(cfg.Regions) > 0 { // no later apply could derive it
+		return refusal
+	}
+	if err := cfg.Force.Lift(refusal); err != nil {
+		return err
 	}
 	warning := fmt.Sprintf("backends of unknown POPs get the region %s; apply the file again when these POPs run", wanted["region"])
 	if !slices.Contains(p.Warnings, warning) {
@@ -123,4 +127,16 @@ func (f *File) deriveBackends(p *Plan, current []*entry, all []mesh.Service, cfg
 			f.addError(backendSection, e, derivePort(e.values, stored[e.name], ports, all, cfg))
 		}
 	}
+}
+
+// unknownRegionError says why a backend gets no region from its POP, which may be "".
+func unknownRegionError(pop string, regions Regions) error {
+	switch {
+	case pop == "":
+		return &mesh.FieldError{Field: "region", Message: "is missing; give a code such as eu, or the backend's POP as pop"}
+	case len(regions) == 0:
+		return &mesh.FieldError{Field: "region", Message: "is missing, and only a running POP can derive it; give it, or use --force"}
+	}
+	remedy := cmp.Or(human.DidYouMean(human.Nearest(pop, maps.Keys(regions))), "; let it join first, or give region")
+	return &mesh.FieldError{Field: "pop", Message: fmt.Sprintf("the mesh has no POP %s to take the region from%s", pop, remedy)}
 }

@@ -30,15 +30,14 @@ func (f *File) checkServices(p *Plan, byApp map[string]mesh.Service, backends []
 		}
 		service, err := parseService(c.wanted)
 		patch := servicePatch(c.wanted.values)
-		patch.Force = cfg.Force
 		checked := service
 		checked.Routed = service.Routed || c.wanted.isTarget || f.lostRoutes // a target needs no http for the options of HTTP
 		err = services.Check(&checked, patch, err)
 		old := byApp[c.old.name]
-		f.addError(c.section, c.wanted, cmp.Or(err, services.CheckRoutes(&old, &service, cfg.Force), services.CheckNames(&old, &service, cfg.Force)))
+		f.addError(c.section, c.wanted, cmp.Or(err, services.CheckRoutes(&old, &service, cfg.Force), cfg.Force.Lift(services.CheckNames(&old, &service))))
 		f.addError(c.section, c.wanted, services.CheckExceptions(&old, &service, cfg.Force))
 		old.App = c.old.name
-		f.addError(c.section, c.wanted, services.CheckMistaken(&old, patch, hasBackends))
+		f.addError(c.section, c.wanted, services.CheckMistaken(&old, patch, hasBackends, cfg.Force))
 		byApp[c.old.name] = service
 	}
 }
@@ -108,8 +107,8 @@ func (c change) checkBackend(all []mesh.Service, cfg Config) error {
 			return &mesh.FieldError{Field: "ip", Message: why}
 		}
 	}
-	if moves := v["ip"] != c.old.values["ip"] || v["pop"] != c.old.values["pop"]; moves && cfg.Files != nil && !cfg.Force {
-		err = cfg.Files.CheckSocket(&b)
+	if moves := v["ip"] != c.old.values["ip"] || v["pop"] != c.old.values["pop"]; moves && cfg.Files != nil {
+		err = cfg.Force.Lift(cfg.Files.CheckSocket(&b))
 	}
 	service, _ := (&mesh.Snapshot{Services: all}).BackendService(b.App)
 	return cmp.Or(b.CheckAddress(), err, tables.CheckTLS(b, v, service), c.checkPHP(b, all, cfg))

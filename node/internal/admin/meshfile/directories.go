@@ -84,10 +84,7 @@ func (p *Plan) checkDirectory(c change, accepted *mesh.Snapshot, cfg Config) err
 	if warning := cfg.Files.Warning(&b); warning != "" {
 		p.Warnings = append(p.Warnings, warning)
 	}
-	if cfg.Force {
-		return nil
-	}
-	return cfg.Files.CheckAllowed(&b)
+	return cfg.Force.Lift(cfg.Files.CheckAllowed(&b))
 }
 
 // checkPHP returns an error if "backend add" would refuse the key php of b.
@@ -95,9 +92,9 @@ func (c change) checkPHP(b mesh.Backend, all []mesh.Service, cfg Config) error {
 	v := c.wanted.values
 	b.PHP, b.Files, b.SPA = v.text("php"), v.text("files"), v["spa"] == on
 	moves := v["php"] != c.old.values["php"] || v["pop"] != c.old.values["pop"]
-	checksSocket := moves && cfg.Files != nil && !cfg.Force
+	checksSocket := moves && cfg.Files != nil
 	if err := files.CheckPHP(&b, all); err != nil || !checksSocket {
 		return err
 	}
-	return cfg.Files.CheckPHPSocket(&b)
+	return cfg.Force.Lift(cfg.Files.CheckPHPSocket(&b))
 }

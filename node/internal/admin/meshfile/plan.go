@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/force"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/files"
 	"github.com/edgeproxy/edgeproxy/node/internal/loopguard"
@@ -14,7 +15,7 @@ import (
 // Config has what a file is checked against, beside the rows.
 type Config struct {
 	Prune     bool // remove the entries that the sections of the file lack
-	Force     bool // set options although a POP does not know them
+	Force     force.Flag
 	Snapshot  *mesh.Snapshot
 	Regions   Regions
 	Older     tables.Older

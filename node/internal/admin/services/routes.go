@@ -11,6 +11,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/force"
 	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
@@ -113,9 +114,12 @@ func UnmarkedTargets(service *mesh.Service, serviceOf func(app string) mesh.Serv
 	})
 }
 
+var errLoginWithoutTLS = errors.New("without TLS anybody on the way can read the passwords and login cookies, and no client can send a certificate: " +
+	"use a service with TLS and without --plain serve; --user and --forward-auth also work with --force if another proxy ends TLS")
+
 // CheckRoutes returns an error if the routes or the maintenance of a service do not fit its other options.
 // old is the service before the change.
-func CheckRoutes(old, service *mesh.Service, force bool) error {
+func CheckRoutes(old, service *mesh.Service, forced force.Flag) error {
 	var err error
 	switch {
 	case service.HTTP == "" && service.NeedsHTTP() && old.NeedsHTTP() && old.HTTP != "":
@@ -127,10 +131,10 @@ func CheckRoutes(old, service *mesh.Service, force bool) error {
 		return &mesh.FieldError{Field: "maintenance", Message: "needs --http"}
 	case service.HTTP == "" && len(service.Routes) > 0 && service.Routes.String() != old.Routes.String():
 		err = errors.New("routes need a service with --website or --http")
-	case !force && hasLoginWithoutTLS(service) && !hasLoginWithoutTLS(old):
-		err = errors.New("without TLS anybody on the way can read the passwords and login cookies, and no client can send a certificate: " +
-			"use a service with TLS and without --plain serve; --user and --forward-auth also work with --force if another proxy ends TLS")
-	case service.Routes.String() != old.Routes.String():
+	case hasLoginWithoutTLS(service) && !hasLoginWithoutTLS(old):
+		err = forced.Lift(errLoginWithoutTLS)
+	}
+	if err == nil && service.Routes.String() != old.Routes.String() {
 		err = checkLoops(service)
 	}
 	if err != nil {
@@ -140,12 +144,15 @@ func CheckRoutes(old, service *mesh.Service, force bool) error {
 }
 
 // CheckExceptions returns an error if an exception from a rate limit comes to cover a login too.
-func CheckExceptions(old, service *mesh.Service, force bool) error {
+func CheckExceptions(old, service *mesh.Service, forced force.Flag) error {
 	for _, r := range service.Routes {
-		if clients := r.AccidentalExceptions(old.Routes.Find(r.Pattern)); clients != nil && !force {
-			return &mesh.FieldError{Field: "routes", Message: fmt.Sprintf("clients from %s would skip the login of the route %s, "+
+		if clients := r.AccidentalExceptions(old.Routes.Find(r.Pattern)); clients != nil {
+			refusal := &mesh.FieldError{Field: "routes", Message: fmt.Sprintf("clients from %s would skip the login of the route %s, "+
 				"because one exception covers its rate limit and its login; remove the exception, or give --force if they need no login",
 				human.List(clients, 5), r.Pattern)}
+			if err := forced.Lift(refusal); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

@@ -19,6 +19,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/force"
 	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
@@ -117,7 +118,7 @@ func PublicRow(s *mesh.Service) api.Service {
 // reserved are the POP's other listen addresses, with their purpose.
 func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, reserved map[string]string) (api.Service, error) {
 	old := s.Router.Snapshot().Service(app)
-	created := false
+	created, forced := false, force.New(ctx, set.Force)
 	err := s.Write(ctx, app, func(tx *sqlite.Tx) error {
 		row, found, err := tx.Get(sqlite.Services, app)
 		if err != nil {
@@ -126,7 +127,7 @@ func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, res
 		if created = !found; found && set.New {
 			return api.Exists("service", app)
 		}
-		if !found && (set.ChangeRoutes != nil || set == api.ServicePatch{Routes: set.Routes} && set.Routes != nil) {
+		if !found && (set.ChangeRoutes != nil || set == api.ServicePatch{Routes: set.Routes, Force: set.Force} && set.Routes != nil) {
 			return api.NotFound("service", app)
 		}
 		if set.SNI, err = namesAfter(row, app, set); err != nil {
@@ -153,14 +154,14 @@ func (s Services) Set(ctx context.Context, app string, set api.ServicePatch, res
 		} else if isCert(set, mesh.SourceACME) {
 			service.Cert = mesh.SourceACME
 		}
-		if err := cmp.Or(CheckNames(&old, &service, set.Force), CheckMistaken(&old, set, s.hasBackends)); err != nil {
+		if err := cmp.Or(forced.Lift(CheckNames(&old, &service)), CheckMistaken(&old, set, s.hasBackends, forced)); err != nil {
 			return err
 		}
 		var before defaultapps.State
 		if set.Default {
 			before, err = defaultapps.Read(tx)
 		}
-		if err := cmp.Or(err, s.putOptions(tx, &old, &service, set)); err != nil {
+		if err := cmp.Or(err, s.putOptions(tx, &old, &service, set, forced)); err != nil {
 			return err
 		}
 		if f := listeners.Conflict(s.Router.Snapshot().Services, service, reserved); f != nil {
@@ -213,20 +214,20 @@ func namesAfter(row []any, app string, set api.ServicePatch) (*string, error) {
 }
 
 // putOptions writes the options of a patch. service has the patch applied, except for its routes and maintenance.
-func (s Services) putOptions(tx *sqlite.Tx, old, service *mesh.Service, set api.ServicePatch) (err error) {
+func (s Services) putOptions(tx *sqlite.Tx, old, service *mesh.Service, set api.ServicePatch, forced force.Flag) (err error) {
 	if service.Routes, err = routesAfter(tx, service.App, set); err != nil {
 		return err
 	}
 	service.Maintenance = *cmp.Or(set.Maintenance, &old.Maintenance)
 	service.ServePlain = set.Plain == nil && old.ServePlain || servesPlain(set)
-	if err := cmp.Or(CheckRoutes(old, service, set.Force), CheckExceptions(old, service, set.Force)); err != nil {
+	if err := cmp.Or(CheckRoutes(old, service, forced), CheckExceptions(old, service, forced)); err != nil {
 		return err
 	}
 	values, err := optionValues(service, set)
 	if err != nil {
 		return err
 	}
-	change := tables.OptionChange{Values: values, New: set.New, Force: set.Force, Older: s.Older}
+	change := tables.OptionChange{Values: values, New: set.New, Force: forced, Older: s.Older}
 	if err := s.keepMark(old, service, set, change.Values); err != nil {
 		return err
 	}
@@ -282,9 +283,9 @@ func checkOrdering(s *mesh.Service) error {
 
 // CheckNames returns an error if a change gives an ordered certificate more names than authorities take. A
 // service that has too many already may lose some.
-func CheckNames(old, s *mesh.Service, force bool) error {
+func CheckNames(old, s *mesh.Service) error {
 	n := listeners.OrderedNames(s.SNI)
-	if force || s.Cert != mesh.SourceACME || n <= listeners.MaxOrderedNames || old.Cert == mesh.SourceACME && n <= listeners.OrderedNames(old.SNI) {
+	if s.Cert != mesh.SourceACME || n <= listeners.MaxOrderedNames || old.Cert == mesh.SourceACME && n <= listeners.OrderedNames(old.SNI) {
 		return nil
 	}
 	return &mesh.FieldError{Field: "sni",

@@ -13,6 +13,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
+	"github.com/edgeproxy/edgeproxy/internal/force"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/rs/zerolog"
 )
@@ -166,22 +167,28 @@ func (k *Keys) Add(text string, now int64) (api.ClusterKey, error) {
 	return api.ClusterKey{ID: key.ID(), Added: time.UnixMilli(now).UTC(), Members: []string{k.node}}, apiError(err)
 }
 
-// Use makes a key the primary one. Unless force is set, every live POP must accept it already.
-func (k *Keys) Use(id string, force bool, now int64) error {
-	if _, lacking := k.users.Acceptance(id); len(lacking) > 0 && !force {
+// Use makes a key the primary one. Unless it is forced, every live POP must accept it already.
+func (k *Keys) Use(id string, forced force.Flag, now int64) error {
+	if _, lacking := k.users.Acceptance(id); len(lacking) > 0 {
 		if _, ok := k.Credentials.Keyring().Key(id); ok {
-			return fmt.Errorf("%w: POP %s does not accept that cluster key yet: wait until \"edgeproxy keys list\" shows that every POP accepts the key, or use --force",
+			refusal := fmt.Errorf("%w: POP %s does not accept that cluster key yet: wait until \"edgeproxy keys list\" shows that every POP accepts the key, or use --force",
 				api.ErrConflict, strings.Join(lacking, ", "))
+			if err := forced.Lift(refusal); err != nil {
+				return err
+			}
 		}
 	}
 	return apiError(k.change(func(ring identity.Keyring) (identity.Keyring, error) { return ring.Use(id, now) }))
 }
 
-// Remove makes all POPs refuse a key. Unless force is set, no POP may be absent.
-func (k *Keys) Remove(id string, force bool, now int64) error {
-	if away := k.users.Absent(); len(away) > 0 && !force {
-		return fmt.Errorf("%w: POP %s is absent and may have only the cluster key that you want to remove: wait until that POP is back, remove the POP with \"edgeproxy pop forget\", or use --force",
+// Remove makes all POPs refuse a key. Unless it is forced, no POP may be absent.
+func (k *Keys) Remove(id string, forced force.Flag, now int64) error {
+	if away := k.users.Absent(); len(away) > 0 {
+		refusal := fmt.Errorf("%w: POP %s is absent and may have only the cluster key that you want to remove: wait until that POP is back, remove the POP with \"edgeproxy pop forget\", or use --force",
 			api.ErrConflict, strings.Join(away, ", "))
+		if err := forced.Lift(refusal); err != nil {
+			return err
+		}
 	}
 	return apiError(k.change(func(ring identity.Keyring) (identity.Keyring, error) { return ring.Remove(id, now) }))
 }

@@ -10,6 +10,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
+	"github.com/edgeproxy/edgeproxy/internal/force"
 	"github.com/rs/zerolog"
 )
 
@@ -45,15 +46,15 @@ func TestUseWaitsForMembers(t *testing.T) {
 			t.Fatal(err)
 		}
 		before := pops.changes
-		if err := keys.Use(added.ID, false, int64(now)); !errors.Is(err, api.ErrConflict) || !strings.Contains(err.Error(), "eu") || pops.changes != before {
+		if err := keys.Use(added.ID, force.Flag{}, int64(now)); !errors.Is(err, api.ErrConflict) || !strings.Contains(err.Error(), "eu") || pops.changes != before {
 			t.Errorf("while eu does not accept the key: %v, %d changes", err, pops.changes-before)
 		}
-		force := now == 0
-		if !force {
+		isForced := now == 0
+		if !isForced {
 			pops.lacking = nil
 		}
-		if err := keys.Use(added.ID, force, int64(now)); err != nil || keys.IDs()[0] != added.ID || pops.changes != before+1 {
-			t.Errorf("force %t: %v, in use is %s, want %s; %d changes", force, err, keys.IDs()[0], added.ID, pops.changes-before)
+		if err := keys.Use(added.ID, force.New(t.Context(), isForced), int64(now)); err != nil || keys.IDs()[0] != added.ID || pops.changes != before+1 {
+			t.Errorf("force %t: %v, in use is %s, want %s; %d changes", isForced, err, keys.IDs()[0], added.ID, pops.changes-before)
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/config"
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
+	"github.com/edgeproxy/edgeproxy/internal/force"
 	"github.com/rs/zerolog"
 )
 
@@ -48,7 +49,7 @@ func TestStagedKeyring(t *testing.T) {
 	expect("staged", keys, true, false)
 	keys = open()
 	expect("staged and restarted", keys, true, false)
-	if err := keys.Use(old.ID(), true, 2000); !errors.Is(err, api.ErrConflict) {
+	if err := keys.Use(old.ID(), force.New(t.Context(), true), 2000); !errors.Is(err, api.ErrConflict) {
 		t.Errorf("a change by command while staged: %v", err)
 	}
 	if err := keys.switchTo(next.ID()); err != nil {

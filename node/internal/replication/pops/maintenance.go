@@ -10,6 +10,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/geo/steering"
+	"github.com/edgeproxy/edgeproxy/internal/force"
 	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
@@ -53,8 +54,11 @@ func (p *POPs) Drain(ctx context.Context, name string, d api.Drain) error {
 	if !contains(all, name) {
 		return notFoundError(name, all)
 	}
-	if !d.Force && !slices.ContainsFunc(all, func(p api.POPInfo) bool { return p.Node != name && p.State == string(steering.Ready) }) {
-		return fmt.Errorf("%w: no other POP is ready, so new clients would have nowhere to go; use --force to drain the POP anyway", api.ErrConflict)
+	if !slices.ContainsFunc(all, func(p api.POPInfo) bool { return p.Node != name && p.State == string(steering.Ready) }) {
+		refusal := fmt.Errorf("%w: no other POP is ready, so new clients would have nowhere to go; use --force to drain the POP anyway", api.ErrConflict)
+		if err := force.New(ctx, d.Force).Lift(refusal); err != nil {
+			return err
+		}
 	}
 	var until any
 	if d.Seconds > 0 {
