@@ -43,7 +43,8 @@ type Cell struct {
 // Undo is the body of POST /api/v1/undo.
 type Undo struct {
 	Changes []string `json:"changes"`
-	Write   bool     `json:"write"` // false: change nothing, only return what an undo would write
+	Write   bool     `json:"write"`           // false: change nothing, only return what an undo would write
+	Force   bool     `json:"force,omitempty"` // lift the refusals that offer --force
 }
 
 // Undone is the response to POST /api/v1/undo. It describes what the undo writes.

@@ -195,6 +195,9 @@ To allow only one network: deny all, and allow that network.`,
 	}
 	cmd.Flags().StringVar(&rule.App, "app", "", "apply the rule only to this app, a `name`")
 	cmd.Flags().DurationVar(&lasts, "for", 0, "lifetime of the rule, a `duration` such as 1h or 7d (default until the rule is removed)")
+	if action == "allow" { // a denial only closes
+		cmd.Flags().BoolVar(&rule.Force, "force", false, forceGuardHelp)
+	}
 	return cmd
 }
 
@@ -249,7 +252,7 @@ func (c *cli) printRules(all []api.ClientRule) error {
 }
 
 func (t *target) removeRule() *cobra.Command {
-	app := ""
+	app, force := "", false
 	cmd := &cobra.Command{
 		Use:        "forget CLIENTS",
 		SuggestFor: []string{"remove", "delete", "rm"},
@@ -266,7 +269,7 @@ both the permanent rule and the temporary rule.`,
 			}
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				id := mesh.ClientRuleID(clients, app)
-				if err := pop.DeleteClientRule(ctx, id); err != nil {
+				if err := pop.DeleteClientRule(ctx, id, force); err != nil {
 					return err
 				}
 				return t.printDone(id, "removed")
@@ -274,5 +277,6 @@ both the permanent rule and the temporary rule.`,
 		},
 	}
 	cmd.Flags().StringVar(&app, "app", "", "remove the rule for this app, a `name`")
+	cmd.Flags().BoolVar(&force, "force", false, forceGuardHelp)
 	return cmd
 }

@@ -22,6 +22,7 @@ type exposeCommand struct {
 	request expose.Request
 	timeout time.Duration
 	noWait  bool
+	force   bool
 
 	stateless bool // the value of the flag; request has it only if it was given
 }
@@ -88,6 +89,7 @@ begin a secured mesh.` + runningHelp,
 	flags.BoolVar(&e.request.SPA, "spa", false, "for a directory: replace a missing page by /index.html")
 	flags.BoolVar(&e.stateless, "stateless", false, statelessUsage+": short for --affinity-ttl 0 --retry")
 	flags.DurationVar(&e.timeout, "timeout", time.Minute, "`time` to wait for the mesh, and for the first response")
+	flags.BoolVar(&e.force, "force", false, forceGuardHelp)
 	flags.BoolVar(&e.noWait, "no-wait", false, "do not wait for the first response")
 	return cmd
 }
@@ -187,7 +189,7 @@ func saysSiteIsOpen(note string) bool { return strings.Contains(note, " is now o
 
 // write applies the plan, and returns the ID of the change.
 func (e *exposeCommand) write(cmd *cobra.Command, pop *api.Client, plan *expose.Plan) (string, error) {
-	applied, err := pop.Apply(cmd.Context(), plan.File, api.ApplyOptions{})
+	applied, err := pop.Apply(cmd.Context(), plan.File, api.ApplyOptions{Force: e.force})
 	if fe, ok := errors.AsType[*mesh.FieldError](err); ok && strings.Contains(fe.Message, "stateless: unknown YAML key") {
 		return "", fmt.Errorf("--stateless: %w\nnothing was written", errOlderPOP)
 	} else if ok {

@@ -86,7 +86,7 @@ func (c *cli) warnOfSilent(ctx context.Context, pop *api.Client) {
 
 func newUndo(c *cli) *cobra.Command {
 	t := &target{cli: c}
-	write := false
+	write, force := false, false
 	cmd := &cobra.Command{
 		Use:     "undo CHANGE...",
 		GroupID: groupAsk,
@@ -103,7 +103,7 @@ to get the first change back. Tokens are never restored.` + runningHelp,
 		Args: checkArgs(`a CHANGE from "edgeproxy history"...`),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
-				done, err := pop.Undo(ctx, api.Undo{Changes: args, Write: write})
+				done, err := pop.Undo(ctx, api.Undo{Changes: args, Write: write, Force: force})
 				if err != nil {
 					return err
 				}
@@ -117,6 +117,7 @@ to get the first change back. Tokens are never restored.` + runningHelp,
 	}
 	t.addRunningFlags(cmd.Flags())
 	cmd.Flags().BoolVar(&write, "yes", false, "undo the changes; without this flag the command only shows what it would do")
+	cmd.Flags().BoolVar(&force, "force", false, forceGuardHelp)
 	return cmd
 }
 

@@ -23,20 +23,21 @@ serves the app, it goes on doing so; "service set APP --private" ends that.`,
 		Args:    checkArgs("an APP"),
 	}
 	withBackends := cmd.Flags().Bool("with-backends", false, "also remove the app's backends, in the same change")
+	force := cmd.Flags().Bool("force", false, forceGuardHelp)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		return t.callPOPOrFile(cmd, false, func(ctx context.Context, pop api.POP) error {
 			if *withBackends {
 				return t.removeApp(ctx, pop, args[0])
 			}
-			return t.removeService(ctx, pop, args[0])
+			return t.removeService(ctx, pop, args[0], *force)
 		})
 	}
 	return cmd
 }
 
-func (t *target) removeService(ctx context.Context, pop api.POP, app string) error {
+func (t *target) removeService(ctx context.Context, pop api.POP, app string, force bool) error {
 	printEffects := t.watchEffects(pop)
-	if err := pop.DeleteService(ctx, app); err != nil {
+	if err := pop.DeleteService(ctx, app, force); err != nil {
 		return withServiceArgName(err)
 	}
 	printEffects()

@@ -178,6 +178,13 @@ func (l *List) Knows(name string) bool {
 	return member || slices.Contains(l.Missing, name)
 }
 
+// IsGone reports whether a POP does not come back: it has left, is forgotten, or is ephemeral and has stopped.
+func (l *List) IsGone(name string) bool {
+	p, _ := l.Get(name)
+	hasEnded := p.Ephemeral && slices.Contains(l.Stopped, name)
+	return p.Left || hasEnded || !l.Knows(name)
+}
+
 // Serving returns the live peers of a region, which is given as in Backend.At. The caller may change the result.
 func (l *List) Serving(region string) []POP {
 	return slices.DeleteFunc(slices.Clone(l.Alive), func(p POP) bool { return mesh.ReachOfRegion(p.Region) != region })

@@ -69,3 +69,56 @@ func (d *Decision) Has(role Role) bool {
 func (d *Decision) RefusesStrangers() bool {
 	return d.Has(LogsIn) || slices.ContainsFunc(d.allows, func(s ClientSets) bool { return !s.HasWholeFamily() })
 }
+
+// Restriction is a setting of a route that keeps strangers out: an allow, a login, or a status from 400 on.
+type Restriction struct {
+	Pattern Pattern
+	Setting string
+}
+
+// Restrictions returns those of the route. One that admits a whole address family does not count.
+func (r Route) Restrictions() (all []Restriction) {
+	for _, s := range Settings {
+		if r.keepsStrangersOut(s.Name) {
+			all = append(all, Restriction{r.Pattern, s.Name})
+		}
+	}
+	return all
+}
+
+func (r Route) keepsStrangersOut(setting string) bool {
+	role := RoleOf(setting)
+	if role < Closes || r.Value(setting) == "" || !Guards(setting, r.Value(setting)) {
+		return false
+	}
+	var admitted []string
+	switch role {
+	case Selects:
+		admitted = r.Settings[setting]
+	case LogsIn:
+		admitted = r.Settings["except"]
+	}
+	return slices.Contains(admitted, Off) || !MustParseClientSets(admitted).HasWholeFamily()
+}
+
+// Restrictions returns those that apply to the request.
+func (d *Decision) Restrictions() (all []Restriction) {
+	add := func(r *Route, setting string) {
+		if r.keepsStrangersOut(setting) {
+			all = append(all, Restriction{r.Pattern, setting})
+		}
+	}
+	for _, l := range d.Logins {
+		add(l.from, l.Setting())
+	}
+	for _, h := range slices.Concat(d.hits, d.pageHits) {
+		isOwn := func(allow ClientSets) bool { return len(allow) > 0 && &allow[0] == &(*h.allow)[0] }
+		if h.allow != nil && len(*h.allow) > 0 && slices.ContainsFunc(d.allows, isOwn) {
+			add(&h.Route, "allow")
+		}
+		if h.action != nil && *h.action == d.Action {
+			add(&h.Route, "status")
+		}
+	}
+	return all
+}

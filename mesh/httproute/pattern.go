@@ -39,6 +39,14 @@ func (p Pattern) Sample() string {
 	return Pattern{Path: p.Path, Endings: before(p.Endings, ",")}.String()
 }
 
+// SampleBelow is Sample, but for a prefix it returns a path below it that no longer route takes.
+func (p Pattern) SampleBelow() string {
+	if p.Exact || p.Endings != "" {
+		return p.Sample()
+	}
+	return strings.TrimSuffix(p.Path, "/") + "/*" // no route has that path
+}
+
 func (p Pattern) compare(q Pattern) int {
 	return cmp.Or(cmp.Compare(p.Host, q.Host), cmp.Compare(p.Path, q.Path), cmp.Compare(p.String(), q.String()))
 }

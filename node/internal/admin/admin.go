@@ -52,6 +52,7 @@ type Config struct {
 	EmptyRegion func(geo.Region) bool // reports whether a region has no POP, no country and no position
 	IsShared    func(netip.Addr) bool // see warnings.POP
 	Older       tables.Older
+	Peers       Peers
 	POPs        func() []string          // returns the names of the POPs of the mesh
 	Regions     func() map[string]string // returns the region of each POP
 	Reserved    func() map[string]string // returns the addresses that services cannot have, with their purpose
@@ -120,12 +121,17 @@ func (a *Admin) Services(context.Context) ([]api.Service, error) {
 
 // SetService implements api.POP.
 func (a *Admin) SetService(ctx context.Context, app string, set api.ServicePatch) (api.Service, error) {
-	effects := a.watch(effects.Change{NamesPlaces: true})
-	s, err := a.services().Set(ctx, app, set, a.reserved())
+	var s api.Service
+	var effectsOfChange func() (warnings, notes []string)
+	err := a.judged(ctx, set.Force, func(j *judge) (err error) {
+		effectsOfChange = a.watch(effects.Change{NamesPlaces: true})
+		s, err = a.judgedServices(j).Set(ctx, app, set, a.reserved())
+		return err
+	})
 	if err != nil {
 		return s, err
 	}
-	s.Warnings, s.Notes = effects()
+	s.Warnings, s.Notes = effectsOfChange()
 	snap, listener := a.router.Snapshot(), a.listener()
 	expanded := services.WithDefaults(set, snap.Service(app), false) // routes matter only for --retry, which no note reads
 	s.Warnings = slices.Concat(s.Warnings, warnings.IneffectiveSwitches(snap, app, set), warnings.StatelessConflicts(snap, app, set))
@@ -156,11 +162,11 @@ func (a *Admin) Reach(app string) (sentence string, list []string) {
 }
 
 // DeleteService implements api.POP.
-func (a *Admin) DeleteService(ctx context.Context, app string) error {
-	return a.services().Delete(ctx, app)
+func (a *Admin) DeleteService(ctx context.Context, app string, isForced bool) error {
+	return a.judged(ctx, isForced, func(j *judge) error { return a.judgedServices(j).Delete(ctx, app) })
 }
 
-// DeleteApp implements api.POP.
+// DeleteApp implements api.POP. It leaves nothing that strangers could reach, so it relies on no guard.
 func (a *Admin) DeleteApp(ctx context.Context, app string) (api.DeletedApp, error) {
 	return a.services().DeleteApp(ctx, app, a.cfg.App)
 }
@@ -170,4 +176,18 @@ func (a *Admin) services() services.Services {
 		return a.write(ctx, a.marks().KeepForService, app, fn)
 	}
 	return services.Services{Router: a.router, Write: write, Older: a.cfg.Older, LoopGuard: a.cfg.LoopGuard}
+}
+
+// judgedServices is services, but j checks each change together with its marks.
+func (a *Admin) judgedServices(j *judge) services.Services {
+	s := a.services()
+	s.Write = func(ctx context.Context, app string, fn func(tx *sqlite.Tx) error) error {
+		return a.db.Write(ctx, func(tx *sqlite.Tx) error {
+			if err := a.withMarks(tx, a.marks().KeepForService, app, fn); err != nil {
+				return err
+			}
+			return j.checkService(tx, app)
+		})
+	}
+	return s
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/crdt/history"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
-	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/admin/effects"
 	"github.com/edgeproxy/edgeproxy/node/internal/tables/defaultapps"
 )
@@ -19,7 +18,7 @@ import (
 // This file lists the changes of rows with their authors, and reverts changes.
 //
 //	all, err := admin.ListChanges(ctx, store, api.ChangeQuery{Table: "backends"}, now)
-//	undone, err := admin.UndoChanges(ctx, store, snap, catchUp, effectsOf, api.Undo{Changes: []string{all[0].Change}, Write: true})
+//	undone, err := a.UndoChanges(ctx, api.Undo{Changes: []string{all[0].Change}, Write: true}, refresh)
 //
 // Package crdt/sqlite stores the changes. Package history decides which writes revert a change.
 
@@ -58,18 +57,28 @@ func ListChanges(ctx context.Context, store *sqlite.Store, q api.ChangeQuery, no
 	return all, nil
 }
 
-// UndoEffects returns what the rows of an undo do to clients, or would do if they are not written.
-type UndoEffects func(rows []history.Row, written bool) (effects.Report, error)
-
 // UndoChanges reverts changes, or only returns what that would change if u.Write is false. When it returns, the
-// routing snapshot has the result: catchUp waits until the snapshot has all changes that were written
-// before. current is the POP's snapshot, whose parsed routes save time.
-func UndoChanges(ctx context.Context, store *sqlite.Store, current *mesh.Snapshot, catchUp func(context.Context) error,
-	effectsOf UndoEffects, u api.Undo) (api.Undone, error) {
+// routing snapshot has the result: refresh waits until the snapshot has all changes that were written before.
+func (a *Admin) UndoChanges(ctx context.Context, u api.Undo, refresh func(context.Context) error) (undone api.Undone, err error) {
+	err = a.judged(ctx, u.Force, func(j *judge) error {
+		undone, err = a.undo(ctx, u, refresh, j)
+		return err
+	})
+	return undone, err
+}
+
+func (a *Admin) undo(ctx context.Context, u api.Undo, refresh func(context.Context) error, j *judge) (api.Undone, error) {
 	author, _ := history.AuthorOf(ctx)
-	done, err := store.Undo(ctx, u.Changes, author, u.Write, defaultapps.Keeper{Current: current}.KeepForUndo)
+	effectsOf := a.watchUndo(ctx, j)
+	done, err := a.db.Store().Undo(ctx, u.Changes, author, u.Write, func(tx *sqlite.Tx, undo func() error) error {
+		marks := defaultapps.Keeper{Current: a.router.Snapshot()}
+		if err := marks.KeepForUndo(tx, undo); err != nil {
+			return err
+		}
+		return j.checkAll(tx)
+	})
 	if err == nil && done.ID != "" {
-		err = catchUp(context.WithoutCancel(ctx))
+		err = refresh(context.WithoutCancel(ctx))
 	}
 	var report effects.Report
 	if err == nil && len(done.Writes) > 0 {
@@ -92,6 +101,9 @@ func UndoChanges(ctx context.Context, store *sqlite.Store, current *mesh.Snapsho
 
 // apiError converts an error of the store to one of the API.
 func apiError(err error) error {
+	if errors.Is(err, api.ErrConflict) {
+		return err
+	}
 	if id, ok := errors.AsType[sqlite.NoChange](err); ok {
 		return api.NotFound("change", string(id)+": \"edgeproxy history\" lists the changes")
 	}

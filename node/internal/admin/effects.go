@@ -74,8 +74,9 @@ func (a *Admin) listener() warnings.DefaultListener {
 	return warnings.DefaultListener{Addr: a.cfg.Listen, App: a.cfg.App}
 }
 
-// WatchUndo is WatchEffects for the rows that an undo writes. If it has not written them, the result says what it would do.
-func WatchUndo(ctx context.Context, a *Admin) func(rows []history.Row, written bool) (effects.Report, error) {
+// watchUndo is WatchEffects for the rows that an undo writes. If it has not written them, the result says what it would do,
+// and j checks them.
+func (a *Admin) watchUndo(ctx context.Context, j *judge) func(rows []history.Row, written bool) (effects.Report, error) {
 	change := effects.Change{Before: a.router.Snapshot()}
 	pop := a.pop(change.Before)
 	return func(rows []history.Row, written bool) (r effects.Report, err error) {
@@ -92,7 +93,7 @@ func WatchUndo(ctx context.Context, a *Admin) func(rows []history.Row, written b
 		if change.After, err = a.snapshotWith(ctx, rows); err != nil {
 			return r, err
 		}
-		return effects.Compare(change, pop).AsPreview(), nil
+		return effects.Compare(change, pop).AsPreview(), j.checkSnapshots(change.Before, change.After)
 	}
 }
 

@@ -12,15 +12,14 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
-	"github.com/edgeproxy/edgeproxy/crdt/history"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/node/internal/admin"
-	"github.com/edgeproxy/edgeproxy/node/internal/tables/defaultapps"
 )
 
 // command is what an operator does at one POP.
@@ -28,6 +27,9 @@ type command struct {
 	name string
 	do   func(context.Context, *pop) error
 }
+
+// bypassesChecks matches the names of SQL and restore, which no POP can refuse.
+var bypassesChecks = regexp.MustCompile(`^(UPDATE|DELETE) |restore --as-written`)
 
 const www, shop, office = "www.example.com", "shop.example.com", "10.0.0.0/8"
 
@@ -95,7 +97,7 @@ func commandsFor(app, id string) []command {
 			text, err := p.Export(ctx)
 			if err == nil {
 				text = []byte(strings.Replace(string(text), "\n  "+app+":\n", "\n  "+app+":\n    max_connections: 9\n", 1))
-				_, err = p.Apply(ctx, text, api.ApplyOptions{Prune: true})
+				_, err = p.Apply(ctx, text, api.ApplyOptions{Prune: true, Force: p.isForced})
 			}
 			return err
 		}},
@@ -142,13 +144,15 @@ func patch[T any](pairs ...any) (body T) {
 
 func set(app string, pairs ...any) command {
 	return command{fmt.Sprint("service set ", app, " ", pairs), func(ctx context.Context, p *pop) error {
-		_, err := p.SetService(ctx, app, patch[api.ServicePatch](pairs...))
+		body := patch[api.ServicePatch](pairs...)
+		body.Force = p.isForced
+		_, err := p.SetService(ctx, app, body)
 		return err
 	}}
 }
 
 func removeService(app string) command {
-	return command{"service remove " + app, func(ctx context.Context, p *pop) error { return p.DeleteService(ctx, app) }}
+	return command{"service remove " + app, func(ctx context.Context, p *pop) error { return p.DeleteService(ctx, app, p.isForced) }}
 }
 
 func setRoute(place, setting string, value any) command {
@@ -204,7 +208,7 @@ func removeBackend(id string) command {
 
 func rule(action, clients, app string) command {
 	return command{fmt.Sprint("client ", action, " ", clients, " ", app), func(ctx context.Context, p *pop) error {
-		_, err := p.rules().Set(ctx, api.ClientRule{Action: action, Clients: clients, App: app})
+		_, err := p.SetRule(ctx, p.rules(), api.ClientRule{Action: action, Clients: clients, App: app, Force: p.isForced})
 		return err
 	}}
 }
@@ -214,10 +218,10 @@ func forget(id string) command {
 		id += "/32"
 	}
 	return command{"client forget " + id, func(ctx context.Context, p *pop) error {
-		if err := p.rules().Delete(ctx, id); err == nil {
-			return nil
+		if err := p.DeleteRule(ctx, p.rules(), id, p.isForced); !errors.Is(err, api.ErrNotFound) {
+			return err
 		}
-		return p.rules().Delete(ctx, strings.TrimSuffix(id, "/32"))
+		return p.DeleteRule(ctx, p.rules(), strings.TrimSuffix(id, "/32"), p.isForced)
 	}}
 }
 
@@ -244,7 +248,10 @@ func undoLast(n int) command {
 
 func undoChange(ids ...string) command {
 	return command{fmt.Sprint("undo ", ids), func(ctx context.Context, p *pop) error {
-		_, err := p.store.Undo(ctx, ids, history.Author{}, true, defaultapps.Keeper{}.KeepForUndo)
+		if err := p.refresh(ctx); err != nil {
+			return err
+		}
+		_, err := p.UndoChanges(ctx, api.Undo{Changes: ids, Write: true, Force: p.isForced}, p.refresh)
 		return err
 	}}
 }
@@ -263,7 +270,7 @@ func plainSQL(statement string) command {
 
 func apply(file string) command {
 	return command{fmt.Sprintf("apply --prune %q", file), func(ctx context.Context, p *pop) error {
-		_, err := p.Apply(ctx, []byte(file), api.ApplyOptions{Prune: true})
+		_, err := p.Apply(ctx, []byte(file), api.ApplyOptions{Prune: true, Force: p.isForced})
 		return err
 	}}
 }

@@ -33,13 +33,14 @@ type setUp struct {
 
 // state is a stopped POP.
 type state struct {
-	command command
-	file    []byte
-	life    sqlite.Life
-	now     int64
-	delta   crdt.Delta // what its command has written
-	changes []string   // of its command
-	view    *view
+	command  command
+	file     []byte
+	life     sqlite.Life
+	now      int64
+	delta    crdt.Delta // what its command has written
+	changes  []string   // of its command
+	view     *view
+	isForced bool // its command was refused, and has got --force
 }
 
 // pop is a database with the functions of the API, and without sockets.
@@ -51,6 +52,9 @@ type pop struct {
 	path   string
 	life   sqlite.Life
 	now    int64
+
+	isCutOff bool // it has a peer that is silent
+	isForced bool // its commands have --force
 }
 
 func must(t *testing.T, err error) {
@@ -72,7 +76,7 @@ func (s *state) open(t *testing.T, after time.Duration) *pop {
 	_, err = p.store.Replicate(t.Context(), sqlite.Replication{Life: p.life, History: true, Now: func() int64 { return p.now },
 		Save: func(l sqlite.Life) error { p.life = l; return nil }})
 	must(t, err)
-	p.Admin = admin.New(admin.Config{Listen: ":8080", Now: p.time}, p.router, p)
+	p.Admin = admin.New(admin.Config{Listen: ":8080", Now: p.time, Peers: p}, p.router, p)
 	p.tokens = admin.NewTokens(p.router, p.Write, p.time)
 	return p
 }
@@ -81,6 +85,10 @@ func (p *pop) time() time.Time              { return time.UnixMilli(p.now) }
 func (p *pop) Store() *sqlite.Store         { return p.store }
 func (p *pop) Registry() *registry.Registry { return nil }
 func (p *pop) Lookup(netip.Addr) geo.Place  { return geo.Place{} }
+
+func (p *pop) HasPeers() bool { return p.isCutOff }
+
+func (p *pop) CatchUp(context.Context) ([]string, error) { return []string{"far"}, nil }
 
 func (p *pop) rules() *meshwide.ClientRules {
 	return meshwide.NewClientRules(meshwide.ClientRulesConfig{Now: p.time, Write: p.Write}, p.router, proxy.New(proxy.Config{}, p.router, p, zerolog.Nop()))
@@ -162,20 +170,31 @@ func (s setUp) build(t *testing.T, names ...string) (all []*state) {
 	return all
 }
 
-// run returns the state after a command, or nil if that is refused or writes nothing.
+// run returns the state after a command at a POP that is cut off, or nil if the command fails or writes nothing. If it is
+// refused for the silent peer, it runs again with --force.
 func (s *state) run(t *testing.T, c command, after time.Duration) *state {
+	next, err := s.try(t, c, after, false)
+	if err != nil && strings.Contains(err.Error(), "POP far does not answer") {
+		next, err = s.try(t, c, after, true)
+		must(t, err)
+	}
+	return next
+}
+
+func (s *state) try(t *testing.T, c command, after time.Duration, isForced bool) (*state, error) {
 	p := s.open(t, after)
+	p.isCutOff, p.isForced = true, isForced
 	heads, err := p.store.Heads(t.Context())
 	must(t, err)
 	earlier := len(p.changeIDs(t))
 	err = p.run(t.Context(), c)
 	ids := p.changeIDs(t)
 	delta, next := p.since(t, heads), p.stop(t)
-	if next.command, next.delta = c, delta; err != nil || len(delta.Records) == 0 {
-		return nil
+	if err != nil || len(delta.Records) == 0 {
+		return nil, err
 	}
-	next.changes = ids[:len(ids)-earlier]
-	return next
+	next.command, next.delta, next.changes, next.isForced = c, delta, ids[:len(ids)-earlier], isForced
+	return next, nil
 }
 
 // sides returns the states that the commands lead to at one POP, and a little later at another.

@@ -69,7 +69,7 @@ var stillOpen = map[string]struct{ sample, all int }{
 
 // TestMerges gives one command at each side of a partition, in both orders, and merges. No removed row may be back,
 // no added row be lost, and no token get another right. Then it undoes one of the two: the removal of a service, if there
-// is one. The log names the pairs that open something.
+// is one. The log names the pairs that open something. Each of them must need --force or SQL.
 //
 //	go test ./node/internal/admin -run TestMerges -v -all-pairs
 func TestMerges(t *testing.T) {
@@ -130,7 +130,11 @@ func (s setUp) mergePairs(t *testing.T) (found []string, pairs int) {
 			}
 			if kind := m.opening(); kind != "" {
 				t.Logf("%s: %s", name, kind)
-				if found = append(found, kind); m.result.notes == nil && from.merge(t, at).notes == nil {
+				if a.isChecked() && b.isChecked() {
+					t.Errorf("%s: %s, without --force", name, kind)
+				}
+				found = append(found, kind)
+				if m.result.notes == nil && from.merge(t, at).notes == nil {
 					t.Logf("%s: %s", name, withoutAWarning)
 					found = append(found, withoutAWarning)
 				}
@@ -139,6 +143,9 @@ func (s setUp) mergePairs(t *testing.T) (found []string, pairs int) {
 	}
 	return found, pairs
 }
+
+// isChecked reports whether the POP has accepted the command although its peer was silent.
+func (s *state) isChecked() bool { return !s.isForced && !bypassesChecks.MatchString(s.command.name) }
 
 // merge has the views before a partition, on its sides, and after it.
 type merge struct{ base, a, b, result *view }

@@ -10,7 +10,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/history"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
-	"github.com/edgeproxy/edgeproxy/internal/force"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/admin/effects"
 	"github.com/edgeproxy/edgeproxy/node/internal/admin/meshfile"
@@ -44,18 +43,26 @@ func (a *Admin) regions() meshfile.Regions {
 
 // Apply implements api.POP.
 func (a *Admin) Apply(ctx context.Context, text []byte, opts api.ApplyOptions) (applied api.Applied, err error) {
+	err = a.judged(ctx, opts.Force, func(j *judge) error {
+		applied, err = a.apply(ctx, text, opts, j)
+		return err
+	})
+	return applied, err
+}
+
+func (a *Admin) apply(ctx context.Context, text []byte, opts api.ApplyOptions, j *judge) (applied api.Applied, err error) {
 	file := meshfile.Parse(text) // outside the transaction, which blocks other writers
 	author, _ := history.AuthorOf(ctx)
 	a.addingFiles.Lock()
 	defer a.addingFiles.Unlock()
 	err = a.db.Write(ctx, func(tx *sqlite.Tx) error {
-		cfg := meshfile.Config{Prune: opts.Prune, Force: force.New(ctx, opts.Force), Snapshot: a.router.Snapshot(), Regions: a.regions(),
+		cfg := meshfile.Config{Prune: opts.Prune, Force: j.forced, Snapshot: a.router.Snapshot(), Regions: a.regions(),
 			Older: a.cfg.Older, Reserved: a.reserved(), LoopGuard: a.cfg.LoopGuard, Files: a.cfg.Files, NoMarks: a.cfg.NoMarks, Marks: a.marks()}
 		plan, err := file.Plan(tx, cfg)
 		if err != nil {
 			return err
 		}
-		if applied, err = a.preview(plan, cfg.Snapshot); err != nil {
+		if applied, err = a.preview(plan, cfg.Snapshot, j); err != nil {
 			return err
 		}
 		applied.Warnings = append(applied.Warnings, plan.Warnings...)
@@ -73,7 +80,7 @@ func (a *Admin) Apply(ctx context.Context, text []byte, opts api.ApplyOptions) (
 }
 
 // preview returns what a plan changes, and what that does to clients. It takes out of the plan what would end a release too early.
-func (a *Admin) preview(plan *meshfile.Plan, before *mesh.Snapshot) (applied api.Applied, err error) {
+func (a *Admin) preview(plan *meshfile.Plan, before *mesh.Snapshot, j *judge) (applied api.Applied, err error) {
 	change, pop := effects.Change{Before: before}, a.pop(before)
 	if change.After, err = plan.Snapshot(before); err != nil {
 		return applied, err
@@ -82,6 +89,9 @@ func (a *Admin) preview(plan *meshfile.Plan, before *mesh.Snapshot) (applied api
 		if change.After, err = plan.Snapshot(before); err != nil {
 			return applied, err
 		}
+	}
+	if err := j.checkSnapshots(before, change.After); err != nil {
+		return applied, err
 	}
 	report := effects.Compare(change, pop)
 	applied.Differences, applied.Unlisted = plan.Differences(), plan.Unlisted

@@ -150,9 +150,9 @@ func (r *Running) SetService(ctx context.Context, app string, set api.ServicePat
 }
 
 // DeleteService implements api.POP. It returns when this POP has stopped listening for the service.
-func (r *Running) DeleteService(ctx context.Context, app string) error {
+func (r *Running) DeleteService(ctx context.Context, app string, isForced bool) error {
 	defer r.Parts.Listeners.CatchUp(ctx)
-	return r.Admin.DeleteService(ctx, app)
+	return r.Admin.DeleteService(ctx, app, isForced)
 }
 
 // DeleteApp implements api.POP. It returns when this POP has stopped listening for the service.
@@ -164,7 +164,7 @@ func (r *Running) DeleteApp(ctx context.Context, app string) (api.DeletedApp, er
 // SetClientRule adds or replaces a rule, and says what that does to clients.
 func (r *Running) SetClientRule(ctx context.Context, set api.ClientRule) (api.ClientRule, error) {
 	effects := r.WatchEffects()
-	v, err := r.Parts.ClientRules.Set(ctx, set)
+	v, err := r.SetRule(ctx, r.Parts.ClientRules, set)
 	if err == nil {
 		var warnings []string
 		warnings, v.Notes = effects()

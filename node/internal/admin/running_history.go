@@ -22,8 +22,8 @@ func (r *Running) Undo(ctx context.Context, u api.Undo) (api.Undone, error) {
 	}
 	defer r.Parts.Listeners.CatchUp(ctx)
 	// The data layer may be replaced while the store writes.
-	catchUp := func(ctx context.Context) error { return r.Parts.DB.Loader().CatchUp(ctx) }
-	return UndoChanges(ctx, r.Parts.DB.Store(), r.router.Snapshot(), catchUp, WatchUndo(ctx, &r.Admin), u)
+	refresh := func(ctx context.Context) error { return r.Parts.DB.Loader().CatchUp(ctx) }
+	return r.UndoChanges(ctx, u, refresh)
 }
 
 // meshTimeSlack covers rounding and the usual corrections of mesh time, by which a write can seem older than its request.

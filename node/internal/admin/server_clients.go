@@ -58,7 +58,7 @@ func (s *Server) setClientRule(r *http.Request, rule api.ClientRule) (api.Client
 
 func (s *Server) deleteClientRule(w http.ResponseWriter, r *http.Request) {
 	id, sendEffects := r.PathValue("id"), s.watchEffects(w)
-	err := s.running.Parts.ClientRules.Delete(r.Context(), id)
+	err := s.running.DeleteRule(r.Context(), s.running.Parts.ClientRules, id, isForced(r))
 	if err == nil {
 		sendEffects()
 		s.log.Info().Str("rule", id).Msg("client rule removed through the admin API")

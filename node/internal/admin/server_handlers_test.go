@@ -128,14 +128,14 @@ func TestServices(t *testing.T) {
 		t.Errorf("a bad check: %v", err)
 	}
 	for _, name := range []string{"", ".", ".."} {
-		if err := pop.DeleteService(ctx, name); !errors.As(err, new(*mesh.FieldError)) {
+		if err := pop.DeleteService(ctx, name, false); !errors.As(err, new(*mesh.FieldError)) {
 			t.Errorf("%q: %v", name, err)
 		}
 	}
-	if err := pop.DeleteService(ctx, app); err != nil {
+	if err := pop.DeleteService(ctx, app, false); err != nil {
 		t.Error(err)
 	}
-	if err := pop.DeleteService(ctx, app); !errors.Is(err, api.ErrNotFound) || !strings.Contains(err.Error(), "no such service: "+app) {
+	if err := pop.DeleteService(ctx, app, false); !errors.Is(err, api.ErrNotFound) || !strings.Contains(err.Error(), "no such service: "+app) {
 		t.Errorf("removed twice: %v", err)
 	}
 }

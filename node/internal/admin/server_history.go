@@ -27,6 +27,9 @@ func (s *Server) watchEffects(w http.ResponseWriter, backends ...string) func() 
 	}
 }
 
+// isForced reports whether a request without a JSON body has the parameter force.
+func isForced(r *http.Request) bool { return r.FormValue("force") == "true" }
+
 // withForceNotes returns a handler that passes a request to next, and sends a note for each refusal that force has lifted.
 func withForceNotes(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -23,11 +23,11 @@ func (s *Server) addKey(r *http.Request, body api.AddKeyRequest) (api.ClusterKey
 }
 
 func (s *Server) useKey(w http.ResponseWriter, r *http.Request) {
-	s.respondNoContent(w, s.running.Parts.Mesh.UseKey(r.Context(), r.PathValue("id"), r.FormValue("force") == "true"))
+	s.respondNoContent(w, s.running.Parts.Mesh.UseKey(r.Context(), r.PathValue("id"), isForced(r)))
 }
 
 func (s *Server) removeKey(w http.ResponseWriter, r *http.Request) {
-	s.respondNoContent(w, s.running.Parts.Mesh.RemoveKey(r.Context(), r.PathValue("id"), r.FormValue("force") == "true"))
+	s.respondNoContent(w, s.running.Parts.Mesh.RemoveKey(r.Context(), r.PathValue("id"), isForced(r)))
 }
 
 func (s *Server) release(w http.ResponseWriter, r *http.Request) {

@@ -45,7 +45,7 @@ func (s *Server) setService(w http.ResponseWriter, r *http.Request) {
 
 func (s *Server) deleteService(w http.ResponseWriter, r *http.Request) {
 	app, sendEffects := r.PathValue("app"), s.watchEffects(w)
-	if err := s.pop.DeleteService(r.Context(), app); err != nil {
+	if err := s.pop.DeleteService(r.Context(), app, isForced(r)); err != nil {
 		s.respond(w, 0, nil, err)
 		return
 	}

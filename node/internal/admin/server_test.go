@@ -69,7 +69,7 @@ func (p *fakePOP) SetService(_ context.Context, app string, set api.ServicePatch
 	return s, nil
 }
 
-func (p *fakePOP) DeleteService(_ context.Context, app string) error {
+func (p *fakePOP) DeleteService(_ context.Context, app string, _ bool) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if _, ok := p.services[app]; !ok {

@@ -137,10 +137,8 @@ func (c *Confirmer) check(ctx context.Context, name string, q question) verdict 
 			return *v
 		}
 	}
-	hasEnded := stopped && pop.Ephemeral
-	isGone := pop.Left || hasEnded || !pops.Knows(name)
 	switch stream := c.db.Replication().Stream(name); {
-	case isGone || c.db.Replication().Covers(ctx, stream.Heads, retirement.HeadsOf(q.Writes)):
+	case pops.IsGone(name) || c.db.Replication().Covers(ctx, stream.Heads, retirement.HeadsOf(q.Writes)):
 		return verdict{}
 	case stopped:
 		return verdict{"it was stopped, and gets the change when it reaches a POP", true}

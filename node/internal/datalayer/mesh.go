@@ -18,6 +18,22 @@ func (d *Database) POPs() *poplist.List {
 	return &poplist.List{}
 }
 
+// HasPeers reports whether the mesh has other POPs, or expects any back.
+func (d *Database) HasPeers() bool {
+	pops := d.POPs()
+	return len(pops.Peers)+len(pops.Missing) > 0
+}
+
+// CatchUp waits until the snapshot has the changes of the other POPs. It returns the POPs that have not answered in time.
+func (d *Database) CatchUp(ctx context.Context) (silent []string, err error) {
+	r, err := d.RequireReplication()
+	if err != nil {
+		return nil, err
+	}
+	silent = r.CatchUp(ctx)
+	return silent, d.Loader().CatchUp(ctx)
+}
+
 // Send sends a message to another POP. It does not wait, and the message may be lost.
 func (d *Database) Send(peer, key string, body []byte) {
 	if r := d.Replication(); r != nil {

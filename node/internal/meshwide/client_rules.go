@@ -21,7 +21,7 @@ import (
 //	r := meshwide.NewClientRules(cfg, router, server)
 //	r.Tighten(snap.ClientRules) // before the router and the listeners get a new snapshot
 //	r.Loosen()                  // when they follow it
-//	rule, err := r.Set(ctx, api.ClientRule{Clients: "203.0.113.0/24", Action: "deny", For: 3600})
+//	rule, err := r.Set(ctx, api.ClientRule{Clients: "203.0.113.0/24", Action: "deny", For: 3600}, check)
 //	r.Stop()
 //
 // The same clients and app can have two rows: a lasting rule, and a temporary one whose id begins with
@@ -115,7 +115,7 @@ func (r *ClientRules) applyLocked() {
 	if r.countriesInDoubt {
 		rules = slices.DeleteFunc(slices.Clone(rules), func(rule mesh.ClientRule) bool { return rule.Allow && rule.Clients.Country != "" })
 	}
-	r.current = access.New(inForce(rules, now), now)
+	r.current = access.New(InForce(rules, now), now)
 	r.server.SetAccess(r.current.WithDenialsOf(r.previous))
 	if r.stopped || !slices.ContainsFunc(r.known, func(rule mesh.ClientRule) bool { return !rule.Until.IsZero() }) {
 		return
@@ -127,8 +127,8 @@ func (r *ClientRules) applyLocked() {
 	r.timer = time.AfterFunc(wait, r.apply)
 }
 
-// inForce returns the rules without those that a temporary rule overrides now.
-func inForce(rules []mesh.ClientRule, now time.Time) []mesh.ClientRule {
+// InForce returns the rules without those that a temporary rule overrides now.
+func InForce(rules []mesh.ClientRule, now time.Time) []mesh.ClientRule {
 	overridden := map[string]bool{}
 	for _, rule := range rules {
 		if id, ok := strings.CutPrefix(rule.ID, temporaryPrefix); ok && now.Before(rule.Until) {

@@ -41,9 +41,21 @@ func ruleView(r mesh.ClientRule) api.ClientRule {
 	return v
 }
 
+// RuleCheck is called in the transaction that has changed the rule with this id. An error rolls the change back.
+type RuleCheck func(tx *sqlite.Tx, id string) error
+
+// IsBroadID reports whether the rule with this id is broad. SQL can give one of the known rules any id.
+func IsBroadID(id string, known []mesh.ClientRule) bool {
+	name, _, _ := strings.Cut(id, " ")
+	if clients, err := mesh.ParseClients(name); err == nil {
+		return IsBroad(clients)
+	}
+	return slices.ContainsFunc(known, func(r mesh.ClientRule) bool { return r.ID == id && IsBroad(r.Clients) })
+}
+
 // Set writes a rule. It replaces those for the same clients and app, but a rule that ends never replaces a
 // lasting one. If that has the same action, Set returns it instead.
-func (r *ClientRules) Set(ctx context.Context, set api.ClientRule) (api.ClientRule, error) {
+func (r *ClientRules) Set(ctx context.Context, set api.ClientRule, check RuleCheck) (api.ClientRule, error) {
 	clients, err := mesh.ParseClients(set.Clients)
 	if err != nil {
 		return api.ClientRule{}, err
@@ -70,8 +82,10 @@ func (r *ClientRules) Set(ctx context.Context, set api.ClientRule) (api.ClientRu
 	}
 	var lasting *mesh.ClientRule
 	err = r.cfg.Write(ctx, func(tx *sqlite.Tx) (err error) {
-		lasting, err = put(tx, id, rule, columns)
-		return err
+		if lasting, err = put(tx, id, rule, columns); err != nil {
+			return err
+		}
+		return check(tx, id)
 	})
 	if err != nil {
 		return api.ClientRule{}, err
@@ -130,17 +144,20 @@ func (r *ClientRules) countDenied(ctx context.Context, id string) int {
 }
 
 // Delete deletes the lasting and the temporary rule with this id. It returns api.ErrNotFound if there is neither.
-func (r *ClientRules) Delete(ctx context.Context, id string) error {
+func (r *ClientRules) Delete(ctx context.Context, id string, check RuleCheck) error {
 	return r.cfg.Write(ctx, func(tx *sqlite.Tx) error {
 		lasting, err := tx.Delete(sqlite.ClientRules, id)
 		if err != nil {
 			return err
 		}
 		temporary, err := tx.Delete(sqlite.ClientRules, temporaryPrefix+id)
-		if err == nil && !lasting && !temporary {
-			err = api.NotFound("rule", id)
+		if err != nil {
+			return err
 		}
-		return err
+		if !lasting && !temporary {
+			return api.NotFound("rule", id)
+		}
+		return check(tx, id)
 	})
 }
 

@@ -23,7 +23,7 @@ type Opening struct {
 func Openings(rules []mesh.ClientRule, now time.Time) (all []Opening) {
 	var allows []mesh.Clients
 	byApp, closed := map[string][]mesh.ClientRule{}, map[string]bool{}
-	for _, r := range inForce(rules, now) {
+	for _, r := range InForce(rules, now) {
 		switch {
 		case !r.Until.IsZero() && !now.Before(r.Until):
 		case r.App != "":
@@ -72,7 +72,7 @@ type Lockout struct {
 
 // Lockouts returns the loopback listeners of services whose own clients the rules refuse.
 func Lockouts(snap *mesh.Snapshot, now time.Time) (all []Lockout) {
-	rules := access.New(inForce(snap.ClientRules, now), now)
+	rules := access.New(InForce(snap.ClientRules, now), now)
 	for _, s := range snap.Services {
 		for _, listen := range s.Listen {
 			at, err := netip.ParseAddrPort(listen)

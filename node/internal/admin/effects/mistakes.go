@@ -90,7 +90,7 @@ func (s *state) mistakes(changed map[string]bool) (all []mistake) {
 			if d := table.Match(r.Host, r.Sample()); r.Value("allow") != "" && d.AllowsNoClient() {
 				add("", "%s: route %s admits no client, because a client must also pass each --allow of a shorter path; widen that one", v.App, r.Pattern)
 			}
-			if !hasHost(v, r.Pattern) {
+			if !dispatch.HasHost(v, r.Pattern) {
 				add("", "%s: route %s has no effect, because the service lacks that host; add it with --add-host", v.App, r.Pattern)
 			}
 		}

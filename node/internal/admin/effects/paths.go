@@ -44,11 +44,8 @@ func (c *comparison) comparePaths(app string) {
 	var effects []effect
 	var withdrawn []string // the apps behind a login that refuses some of its earlier clients
 	paths := map[effect][]httproute.Pattern{}
-	for _, p := range samplePaths(&old, &now) {
-		path := p.Sample()
-		if !p.Exact && p.Endings == "" {
-			path = strings.TrimSuffix(path, "/") + "/*" // no route has that path
-		}
+	for _, p := range dispatch.SamplePaths(&old, &now) {
+		path := p.SampleBelow()
 		was, is := oldTable.Match(p.Host, path), newTable.Match(p.Host, path)
 		from, to := outcome{}, c.after.outcome(&now, is)
 		if !isNew {
@@ -138,41 +135,6 @@ func openHosts(site *mesh.Service, table *httproute.Table, p httproute.Pattern) 
 		}
 	}
 	return open
-}
-
-// samplePaths returns a path for each group of requests that the routes of two versions of a service treat alike,
-// shorter ones first.
-func samplePaths(old, now *mesh.Service) (all []httproute.Pattern) {
-	list, hosts := slices.Concat(old.Routes, now.Routes), []string{}
-	for _, r := range list {
-		if r.Host != "" && hasHost(now, r.Pattern) {
-			hosts = append(hosts, r.Host)
-		}
-	}
-	if len(now.SNI) == 0 || slices.ContainsFunc(now.SNI, func(name string) bool {
-		return !slices.ContainsFunc(hosts, func(host string) bool { return httproute.Pattern{Host: host}.HasHost(name) })
-	}) {
-		hosts = append(hosts, "") // all names without routes of their own
-	}
-	for _, host := range slices.Compact(slices.Sorted(slices.Values(hosts))) {
-		all = append(all, httproute.Pattern{Host: host, Path: "/"})
-		for _, r := range list {
-			if r.HasHost(host) {
-				all = append(all, httproute.Pattern{Host: host, Path: r.Path, Exact: r.Exact, Endings: r.Endings}.EachEnding()...)
-			}
-		}
-	}
-	slices.SortFunc(all, func(a, b httproute.Pattern) int {
-		return cmp.Or(cmp.Compare(a.Host, b.Host), cmp.Compare(a.Path, b.Path), cmp.Compare(a.Endings, b.Endings), cmp.Compare(len(a.String()), len(b.String())))
-	})
-	return slices.Compact(all)
-}
-
-// hasHost reports whether clients of a service can ask for the host of a route.
-func hasHost(s *mesh.Service, p httproute.Pattern) bool {
-	return len(s.SNI) == 0 || slices.ContainsFunc(s.SNI, func(name string) bool {
-		return name == "*" || p.HasHost(name) || httproute.Pattern{Host: name}.HasHost(p.Host)
-	})
 }
 
 // outcome follows a request through the steps of the proxy.
