@@ -65,16 +65,16 @@ func TestStatusNamesConcurrentChanges(t *testing.T) {
 	}
 	s.cutOffFar(true)
 	s.near.MustRun(t, "service", "remove", "wiki")
-	s.near.MustRun(t, "route", "remove", "web", "/")
+	s.near.MustRun(t, "route", "remove", "web", "/", "--force")
 	s.far.MustRun(t, "service", "set", "wiki", "--hard", "5")
-	s.far.MustRun(t, "client", "forget", "all", "--app", "web")
+	s.far.MustRun(t, "client", "forget", "all", "--app", "web", "--force")
 	s.cutOffFar(false)
 	for _, p := range s.POPs {
 		harness.WaitForWarning(t, p, true, "service wiki was removed at "+s.near.Node)
-		harness.WaitForWarning(t, p, true, "the access to web was changed at two POPs")
+		harness.WaitForWarning(t, p, true, "the access to web was changed at two POPs", "strangers get in")
 		for _, w := range p.Status(t).Warnings {
-			if (w.Help == "update-lost" || w.Help == "access-changed-twice") && w.Severity != api.Advice {
-				t.Errorf("%+v would alert somebody", w)
+			if want := map[string]string{"update-lost": api.Advice, "access-changed-twice": api.Risk}[w.Help]; want != "" && w.Severity != want {
+				t.Errorf("%+v must have the severity %s", w, want)
 			}
 		}
 	}

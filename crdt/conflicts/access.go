@@ -18,6 +18,7 @@ const (
 	changesWay     effect = 1 << iota // a listener, a target or a guard
 	removesService                    // the default listener may then serve the app
 	addsBackend
+	dropsGuard // only together with changesWay
 )
 
 // access is what one change does to the access of one app.

@@ -29,7 +29,14 @@ type Note struct {
 	Text    string
 
 	Found, Until int64 // mesh time, in milliseconds since 1970
+
+	// DropsGuard is set if one of two changes to access has dropped a guard, so that the app may be public. The note
+	// then outlasts Until, and is kept until that access changes again.
+	DropsGuard bool
 }
+
+// IsKept reports whether the note is still needed at a mesh time.
+func (n Note) IsKept(now int64) bool { return n.DropsGuard || n.Until >= now }
 
 // IsLostUpdate reports whether the note is about an update that has lost to a removal.
 func (n Note) IsLostUpdate() bool { return n.Removed != crdt.Key{} }
@@ -122,6 +129,9 @@ func Describe(id string, writes []Write) Change {
 			c.subjects[Note{App: app}.Subject()] = true
 		}
 		if effect := effectOf(w); effect != 0 {
+			if isGuardDropped(w) {
+				effect |= dropsGuard
+			}
 			c.access[app] = c.access[app].with(effect, w)
 		}
 	}
@@ -130,6 +140,16 @@ func Describe(id string, writes []Write) Change {
 
 // IsAbout reports whether the change is about the subject of a note.
 func (c Change) IsAbout(n Note) bool { return c.subjects[n.Subject()] }
+
+// ChangesAccessOf reports whether the change decides anew who reaches the app of a note.
+func (c Change) ChangesAccessOf(n Note) bool {
+	return c.access[n.App].effect&changesWay != 0 || c.access[""].effect&dropsGuard != 0
+}
+
+// dropsGuardOf reports whether the change drops a guard of an app, or one of all apps.
+func (c Change) dropsGuardOf(app string) bool {
+	return (c.access[app].effect|c.access[""].effect)&dropsGuard != 0
+}
 
 func (c Change) pop() string {
 	pop, _, _ := history.CutID(c.ID)
@@ -148,7 +168,7 @@ func Between(earlier, later Change) (notes []Note) {
 		}
 	}
 	for _, app := range crossedApps(earlier.access, later.access) {
-		n := Note{App: app}
+		n := Note{App: app, DropsGuard: earlier.dropsGuardOf(app) || later.dropsGuardOf(app)}
 		n.Text = fmt.Sprintf("the access to %s was changed at two POPs at once, by %s and %s; together they may admit clients that neither did",
 			n.Subject(), earlier.ID, later.ID)
 		notes = append(notes, n)

@@ -14,16 +14,19 @@ import (
 const (
 	maxNotes = 100    // that a POP keeps; it drops the oldest
 	maxFound = 10_000 // in one transaction, with repeats
+
+	// dropsGuardBit is set in the column until_ms for Note.DropsGuard, because all releases share the table's columns.
+	dropsGuardBit = 1 << 62
 )
 
-// ConflictNotes returns the notes about concurrent changes that have not ended at this mesh time, the oldest first.
+// ConflictNotes returns the notes about concurrent changes that are kept at this mesh time, the oldest first.
 // It does not access the disk.
 func (s *Store) ConflictNotes(now time.Time) []conflicts.Note {
 	notes := s.notes.Load()
 	if notes == nil {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(*notes), func(n conflicts.Note) bool { return n.Until < now.UnixMilli() })
+	return slices.DeleteFunc(slices.Clone(*notes), func(n conflicts.Note) bool { return !n.IsKept(now.UnixMilli()) })
 }
 
 func (s *Store) publishNotesLocked(p *replica) {
@@ -58,7 +61,10 @@ func (b *batch) addNotes(found []conflicts.Note) error {
 			continue
 		}
 		n.Begin(now)
-		notes = slices.DeleteFunc(notes, func(old conflicts.Note) bool { return old.Removed == n.Removed && old.App == n.App })
+		if i := slices.IndexFunc(notes, func(old conflicts.Note) bool { return old.Removed == n.Removed && old.App == n.App }); i >= 0 {
+			n.DropsGuard = n.DropsGuard || notes[i].DropsGuard
+			notes = slices.Delete(notes, i, i+1)
+		}
 		notes = append(notes[max(len(notes)+1-maxNotes, 0):], n)
 	}
 	return b.setNotes(notes)
@@ -71,7 +77,7 @@ func (b *batch) endNotes(changes []change) error {
 	}
 	now := b.Now()
 	notes := slices.DeleteFunc(slices.Clone(b.notes), func(n conflicts.Note) bool {
-		return n.Until < now || slices.ContainsFunc(changes, func(w change) bool { return w.now.Key == n.Removed && w.now.Live() })
+		return !n.IsKept(now) || slices.ContainsFunc(changes, func(w change) bool { return w.now.Key == n.Removed && w.now.Live() })
 	})
 	for _, part := range newParts(changes) {
 		next, err := b.describe(part)
@@ -79,8 +85,12 @@ func (b *batch) endNotes(changes []change) error {
 			return err
 		}
 		for i, n := range notes {
-			if isLater := part.stamp.Origin == b.self || next.Time.Milli() > n.Found; isLater && next.IsAbout(n) {
+			isLater := part.stamp.Origin == b.self || next.Time.Milli() > n.Found
+			if isLater && next.IsAbout(n) {
 				notes[i].End()
+			}
+			if isLater && next.ChangesAccessOf(n) {
+				notes[i].DropsGuard = false
 			}
 		}
 	}
@@ -98,6 +108,9 @@ func (b *batch) setNotes(notes []conflicts.Note) error {
 	}
 	var values []any
 	for _, n := range notes {
+		if n.DropsGuard {
+			n.Until |= dropsGuardBit
+		}
 		values = append(values, n.Removed.Table, []byte(n.Removed.PK), n.App, n.Text, n.Found, n.Until)
 	}
 	return b.execRows(values, 6, func(n int) string {
@@ -112,6 +125,7 @@ func (p *replica) loadNotes(ctx context.Context, c *conn) error {
 		var pk []byte
 		if rows.Scan(&n.Removed.Table, &pk, &n.App, &n.Text, &n.Found, &n.Until) == nil { // a damaged note must not stop replication
 			n.Removed.PK = string(pk)
+			n.DropsGuard, n.Until = n.Until&dropsGuardBit != 0, n.Until&^dropsGuardBit
 			p.notes = append(p.notes, n)
 		}
 		return nil

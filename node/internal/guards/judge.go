@@ -71,8 +71,7 @@ func (c change) judgeSite(site string) (v Verdict) {
 		if listeners != nil && (opensFamily || addsWay && len(w.guards) == 0) {
 			return Verdict{App: w.app, IsLaunch: true}
 		}
-		// A site that loses its loopback listener either gets another one, which is a way, or only closes.
-		dropsGuard := slices.ContainsFunc(oldGuards, func(g guard) bool { return g.name != onLoopback && !slices.Contains(w.guards, g) })
+		dropsGuard := slices.ContainsFunc(oldGuards, w.lacks)
 		if v.Guards == nil && (dropsGuard || addsWay) && !slices.ContainsFunc(w.guards, c.adds) {
 			v = w.reliance()
 		}

@@ -93,11 +93,14 @@ func (w way) guardsIn(earlier []way) (ofSite []guard) {
 // leadsFurtherThan reports whether no earlier way has reached the same app without further guards. So the removal of a
 // route adds no way if its clients then go where the rest of the site goes.
 func (w way) leadsFurtherThan(earlier []way) bool {
-	isLacking := func(g guard) bool { return !slices.Contains(w.guards, g) }
 	return !slices.ContainsFunc(earlier, func(old way) bool {
-		return !old.isAnswered && old.app == w.app && !slices.ContainsFunc(old.guards, isLacking)
+		return !old.isAnswered && old.app == w.app && !slices.ContainsFunc(old.guards, w.lacks)
 	})
 }
+
+// lacks reports whether the way has lost a guard. A loopback listener does not count: its site either gets a public one,
+// which is a new way, or only closes.
+func (w way) lacks(g guard) bool { return g.name != onLoopback && !slices.Contains(w.guards, g) }
 
 // reliance returns the verdict that a change relies on the guards of the way. It is the zero value if there are none.
 func (w way) reliance() Verdict {

@@ -9,6 +9,7 @@ import (
 	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/guards"
 )
 
 // routeKinds are the warnings about routes and maintenance. A target without a backend has those of any app.
@@ -51,10 +52,18 @@ func lostUpdates(v *view) (all []api.Warning) {
 	return all
 }
 
+// accessChangedTwice returns a risk if a guard was dropped and strangers reach the app, and otherwise advice.
 func accessChangedTwice(v *view) (all []api.Warning) {
+	pop := guards.POP{Listen: v.Listener.Addr, App: v.Listener.App, Now: v.MeshTime}
 	for _, n := range v.ConflictNotes {
-		if !n.IsLostUpdate() {
-			all = append(all, api.Warning{App: n.App, Subject: n.Subject(), Since: time.UnixMilli(n.Found).UTC(), Text: n.Text})
+		w := api.Warning{App: n.App, Subject: n.Subject(), Since: time.UnixMilli(n.Found).UTC(), Text: n.Text}
+		switch {
+		case n.IsLostUpdate():
+		case n.DropsGuard && guards.IsPublic(v.snap, n.App, pop):
+			w.Severity, w.Text = risk, n.Text+"; a guard is gone, and strangers get in now"
+			all = append(all, w)
+		case !n.DropsGuard || n.Until >= v.MeshTime.UnixMilli():
+			all = append(all, w)
 		}
 	}
 	return all

@@ -1,0 +1,84 @@
+package sites
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
+)
+
+// addTwoGuards gives the app web a route's allow, and then a client rule.
+func (s *cuttableSite) addTwoGuards(t *testing.T) {
+	harness.MustRunAt(t, s.near, "route set web / --allow 192.0.2.1")
+	harness.MustRunAt(t, s.near, "client deny all --app web --wait 30s")
+}
+
+// expectSaid runs a command, and checks its exit code and what it says.
+func expectSaid(t *testing.T, p *harness.POP, command string, want int, words ...string) string {
+	t.Helper()
+	code, _, said := p.Run(t, strings.Fields(command)...)
+	if code != want || !harness.ContainsAll(said, words) {
+		t.Errorf("%s exits with %d and says %q; want %d and %q", command, code, said, want, words)
+	}
+	return said
+}
+
+func TestAChangeThatReliesOnAGuardWaitsForEveryPOP(t *testing.T) {
+	needs.Declare(t, needs.Landing)
+	s := startCuttableSite(t, 2)
+	s.addTwoGuards(t)
+	rule, noRules := s.near.LatestChange(t).Change, filepath.Join(t.TempDir(), "mesh.yaml")
+	harness.Overwrite(t, noRules, []byte("client_rules: []"))
+	s.stopFar(t)
+
+	refusal := []string{"POP " + s.far.Node + " does not answer", "--allow of the route /", "pop forget " + s.far.Node, "--force"}
+	for _, command := range []string{"client forget all --app web", "undo " + rule, "undo --yes " + rule, "apply --prune --dry-run " + noRules} {
+		expectSaid(t, s.near, command, 1, refusal...)
+	}
+	expectSaid(t, s.near, "client forget all --app web --force", 0, append(refusal, "note: --force overrides")...)
+	harness.MustRunAt(t, s.near, "client deny all --app web")
+
+	s.far.Start(t)
+	harness.MustRunAt(t, s.near, "service set web --access-log --wait 30s")
+	if said := expectSaid(t, s.near, "route remove web --all --force", 0); strings.Contains(said, "overrides") {
+		t.Errorf("--force has nothing to override, but says %q", said)
+	}
+	harness.MustRunAt(t, s.near, "route set web / --allow 192.0.2.1")
+	harness.MustRunAt(t, s.near, "undo --yes %s", s.near.LatestChange(t).Change)
+
+	harness.MustRunAt(t, s.near, "route set web / --allow 192.0.2.1 --wait 30s")
+	s.stopFar(t)
+	harness.MustRunAt(t, s.near, "pop forget %s", s.far.Node)
+	harness.MustRunAt(t, s.near, "route remove web /")
+}
+
+func TestAPOPHearsItsPeersBeforeItDropsAGuard(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	for name, prepare := range map[string]func(*testing.T) *cuttableSite{
+		"of the last release": func(t *testing.T) *cuttableSite {
+			s := planCuttableSite(t, 2)
+			s.far.Program, s.NoBarrier = harness.BuildLastRelease(t), true
+			return s
+		},
+		"in a large mesh": func(t *testing.T) *cuttableSite {
+			s := planCuttableSite(t, 8)
+			for _, p := range s.POPs {
+				p.SetEnv(harness.FanoutLimit, "2")
+			}
+			return s
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := prepare(t)
+			s.Start(t)
+			harness.MustRunAt(t, s.near, "service add web --http --mode tcp --wait 30s")
+			s.addTwoGuards(t)
+			harness.MustRunAt(t, s.near, "client forget all --app web")
+			harness.MustRunAt(t, s.near, "client deny all --app web --wait 30s")
+			s.cutOffFar(true)
+			expectSaid(t, s.near, "route remove web /", 1, "POP "+s.far.Node+" does not answer")
+		})
+	}
+}
