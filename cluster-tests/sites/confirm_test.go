@@ -80,14 +80,15 @@ func TestClosingNamesThePOPThatIsCutOff(t *testing.T) {
 	harness.Overwrite(t, file, []byte(s.near.MustRun(t, "export")))
 	s.cutOffFar(true)
 	named := s.far.Node + ": it does not answer"
-	for _, command := range []string{"route set web /page --allow 192.0.2.1", "route remove web /page", "client deny 192.0.2.7",
-		"token revoke intern", "service add db --private", "service remove db", "service set web --maintenance", "apply " + file + " --prune"} {
+	// A change that drops a guard needs --force, because the listener is on loopback.
+	for _, command := range []string{"route set web /page --allow 192.0.2.1", "route remove web /page --force", "client deny 192.0.2.7",
+		"token revoke intern", "service add db --private", "service remove db", "service set web --maintenance", "apply " + file + " --prune --force"} {
 		errs := harness.ExpectExit(t, s.near, command, 0, named)
 		if needs.IsTimed(t) && strings.Contains(errs, s.POPs[1].Node+":") { // a POP has 2 s to confirm
 			t.Errorf("%s names a POP that has the change: %s", command, errs)
 		}
 	}
-	undo := "undo " + s.near.LatestChange(t).Change
+	undo := "undo --force " + s.near.LatestChange(t).Change
 	for _, preview := range []string{undo, "apply " + file + " --dry-run"} {
 		if _, _, errs := s.near.Run(t, strings.Fields(preview)...); strings.Contains(errs, named) {
 			t.Errorf("%s writes nothing, but says %q", preview, errs)

@@ -1,8 +1,10 @@
 package sites
 
 import (
+	"fmt"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
@@ -34,9 +36,11 @@ func TestAChangeThatReliesOnAGuardWaitsForEveryPOP(t *testing.T) {
 	s.stopFar(t)
 
 	refusal := []string{"POP " + s.far.Node + " does not answer", "--allow of the route /", "pop forget " + s.far.Node, "--force"}
+	var commands sync.WaitGroup // each waits for 2 s
 	for _, command := range []string{"client forget all --app web", "undo " + rule, "undo --yes " + rule, "apply --prune --dry-run " + noRules} {
-		expectSaid(t, s.near, command, 1, refusal...)
+		commands.Go(func() { expectSaid(t, s.near, command, 1, refusal...) })
 	}
+	commands.Wait()
 	expectSaid(t, s.near, "client forget all --app web --force", 0, append(refusal, "note: --force overrides")...)
 	harness.MustRunAt(t, s.near, "client deny all --app web")
 
@@ -64,7 +68,9 @@ func TestAPOPHearsItsPeersBeforeItDropsAGuard(t *testing.T) {
 		},
 		"in a large mesh": func(t *testing.T) *cuttableSite {
 			s := planCuttableSite(t, 8)
-			for _, p := range s.POPs {
+			for i, p := range s.POPs {
+				p.Node = fmt.Sprint("pop-", i)
+				p.SetEnv("EDGEPROXY_NODE_ID", p.Node)
 				p.SetEnv(harness.FanoutLimit, "2")
 			}
 			return s

@@ -71,10 +71,11 @@ func TestStatusNamesConcurrentChanges(t *testing.T) {
 	s.cutOffFar(false)
 	for _, p := range s.POPs {
 		harness.WaitForWarning(t, p, true, "service wiki was removed at "+s.near.Node)
-		harness.WaitForWarning(t, p, true, "the access to web was changed at two POPs", "strangers get in")
+		harness.WaitForWarning(t, p, true, "the access to web was changed at two POPs")
 		for _, w := range p.Status(t).Warnings {
-			if want := map[string]string{"update-lost": api.Advice, "access-changed-twice": api.Risk}[w.Help]; want != "" && w.Severity != want {
-				t.Errorf("%+v must have the severity %s", w, want)
+			// The listener on loopback still keeps strangers out.
+			if (w.Help == "update-lost" || w.Help == "access-changed-twice") && w.Severity != api.Advice {
+				t.Errorf("%+v would alert somebody", w)
 			}
 		}
 	}

@@ -128,7 +128,8 @@ func (j *judge) checkService(tx *sqlite.Tx, app string) error {
 		return nil
 	}
 	before := j.current()
-	after, err := tables.ReadServices(tx, before, app)
+	reader := tables.ServiceReader{Tx: tx, Current: before}
+	after, err := reader.Read(app)
 	if err != nil {
 		return err
 	}
@@ -141,10 +142,8 @@ func (j *judge) checkService(tx *sqlite.Tx, app string) error {
 	if !guards.Any(before, apps, j.pop) {
 		return nil
 	}
-	if len(apps) > 1 {
-		if after, err = tables.ReadServices(tx, before, apps...); err != nil {
-			return err
-		}
+	if after, err = reader.Read(apps...); err != nil {
+		return err
 	}
 	return j.check(before, after, sites)
 }

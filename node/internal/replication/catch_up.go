@@ -47,7 +47,7 @@ func (r *Replication) catchUpWith(ctx context.Context, name string, known []stri
 	answered := make(chan []crdt.Range, 1)
 	for ; ctx.Err() == nil; loops.Sleep(ctx, statePollInterval) {
 		pops := r.POPs()
-		if pops.IsGone(name) {
+		if pops.IsGone(name) || r.forgetter.IsDying(name) {
 			return true
 		}
 		if !pops.IsAlive(name) {

@@ -104,6 +104,12 @@ func (f *forgetter) deleteRows(tx *sqlite.Tx, names []string) error {
 	return nil
 }
 
+// IsDying reports whether a POP was forgotten before the membership has noticed its death.
+func (f *forgetter) IsDying(name string) bool {
+	_, waits := f.dying.Load(name)
+	return waits && !f.Streams.Heard(name)
+}
+
 // ForgetDead removes the members that have died since they were forgotten. Call it after each change
 // of the membership.
 func (f *forgetter) ForgetDead(pool *membership.Pool, members []membership.Member, now time.Time) {

@@ -22,36 +22,54 @@ func ReadAccess(tx *sqlite.Tx, current *mesh.Snapshot) (_ *mesh.Snapshot, err er
 	return snap, nil
 }
 
-// ReadServices is ReadAccess with only the services and marks of some apps, and with the client rules of current.
-func ReadServices(tx *sqlite.Tx, current *mesh.Snapshot, apps ...string) (*mesh.Snapshot, error) {
-	var rows mesh.Rows
+// ServiceReader is ReadAccess for the services and marks of some apps, with the client rules of Current.
+type ServiceReader struct {
+	Tx      *sqlite.Tx
+	Current *mesh.Snapshot
+
+	isRead map[string]bool // by app
+	rows   mesh.Rows
+	last   *mesh.Snapshot // of rows
+}
+
+// Read returns a snapshot with these apps, and those of earlier calls.
+func (r *ServiceReader) Read(apps ...string) (*mesh.Snapshot, error) {
+	if r.isRead == nil {
+		r.isRead = map[string]bool{}
+	}
 	for _, app := range apps {
-		if err := addService(tx, &rows, app); err != nil {
+		if r.isRead[app] {
+			continue
+		}
+		r.isRead[app], r.last = true, nil
+		if err := r.add(app); err != nil {
 			return nil, err
 		}
 	}
-	snap := current.WithRows(rows, nil)
-	snap.Backends, snap.ClientRules = current.Backends, current.ClientRules
-	return snap, nil
+	if r.last == nil {
+		r.last = r.Current.WithRows(r.rows, nil)
+		r.last.Backends, r.last.ClientRules = r.Current.Backends, r.Current.ClientRules
+	}
+	return r.last, nil
 }
 
-// addService adds an app's service with its options, and its mark closed, to rows.
-func addService(tx *sqlite.Tx, rows *mesh.Rows, app string) error {
-	service, found, err := tx.Get(sqlite.Services, app)
+// add reads an app's service with its options, and its mark closed.
+func (r *ServiceReader) add(app string) error {
+	service, found, err := r.Tx.Get(sqlite.Services, app)
 	if err != nil {
 		return err
 	}
 	if found {
-		rows.Services = append(rows.Services, service)
+		r.rows.Services = append(r.rows.Services, service)
 	}
-	mark, found, err := tx.Get(sqlite.DefaultApps, mesh.MarkClosed+app)
+	mark, found, err := r.Tx.Get(sqlite.DefaultApps, mesh.MarkClosed+app)
 	if err != nil {
 		return err
 	}
 	if found {
-		rows.DefaultApps = append(rows.DefaultApps, mark)
+		r.rows.DefaultApps = append(r.rows.DefaultApps, mark)
 	}
-	options, err := tx.RowsWithPrefix(sqlite.Options, schema.OptionID(sqlite.Services.Name, app, ""))
-	rows.NamedOptions = append(rows.NamedOptions, options...)
+	options, err := r.Tx.RowsWithPrefix(sqlite.Options, schema.OptionID(sqlite.Services.Name, app, ""))
+	r.rows.NamedOptions = append(r.rows.NamedOptions, options...)
 	return err
 }

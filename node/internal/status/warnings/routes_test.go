@@ -2,9 +2,12 @@ package warnings
 
 import (
 	"fmt"
+	"math"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/edgeproxy/edgeproxy/crdt/conflicts"
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
@@ -51,6 +54,34 @@ func TestWhichWaysBypassARestriction(t *testing.T) {
 		p.addService("side", ":81", "http", "1.1", "restrict_routes", c.side)
 		if got := Bypasses(mesh.NewSnapshot(mesh.POP{}, p.rows, nil)); len(got) != c.want {
 			t.Errorf("%q beside %q: %v", c.web, c.side, got)
+		}
+	}
+}
+
+func TestADroppedGuardIsARiskWhileStrangersGetIn(t *testing.T) {
+	const fresh, expired = math.MaxInt64 / 2, -1
+	for _, c := range []struct {
+		listen string
+		note   conflicts.Note
+		want   string
+	}{
+		{":80", conflicts.Note{App: "web", DropsGuard: true, Until: expired}, risk},
+		{":80", conflicts.Note{DropsGuard: true, Until: expired}, risk},
+		{":80", conflicts.Note{App: "web", Until: fresh}, advice},
+		{"127.0.0.1:80", conflicts.Note{App: "web", DropsGuard: true, Until: fresh}, advice},
+		{"127.0.0.1:80", conflicts.Note{App: "web", DropsGuard: true, Until: expired}, ""},
+	} {
+		p, _ := twoPOPs()
+		p.addService("web", c.listen)
+		p.facts.ConflictNotes, p.facts.MeshTime = []conflicts.Note{c.note}, time.Now()
+		got := ""
+		for _, w := range p.list() {
+			if w.Help == "access-changed-twice" {
+				got = w.Severity
+			}
+		}
+		if got != c.want {
+			t.Errorf("%s with %+v: got %q, want %q", c.listen, c.note, got, c.want)
 		}
 	}
 }
