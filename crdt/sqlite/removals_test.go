@@ -319,3 +319,22 @@ func TestTheUndoOfARemovalKeepsAConcurrentChangeOfRoutes(t *testing.T) {
 		}
 	}
 }
+
+func TestTheUndoOfARemovalHasItsRoutesDespiteASecondRemoval(t *testing.T) {
+	const routes = "/ allow=DE"
+	pops := newPOPsWithDB(t, "a", "b")
+	a, b := pops[0], pops[1]
+	a.run("INSERT INTO options VALUES ('services/db/restrict_routes', '" + routes + "')")
+	b.pull(a, 1<<20)
+	for _, p := range pops {
+		p.run(removeDB + "; " + removeOptions)
+	}
+	removal := must(b.Changes(t.Context(), ChangeQuery{Limit: 1}))[0]
+	must(b.Undo(t.Context(), []string{removal.ID}, history.Author{}, true, nil))
+	exchange(a, b)
+	for _, p := range pops {
+		if got := cell(t, p.path, "SELECT coalesce(group_concat(value), '') FROM options"); got != routes {
+			t.Errorf("%s has the routes %q, want %q", p.life.Node, got, routes)
+		}
+	}
+}

@@ -63,7 +63,7 @@ const (
 
 // stillOpen has the number of such pairs in the sample, and among all. docs/internals/replication.md explains the kinds.
 var stillOpen = map[string]struct{ sample, all int }{
-	removedUser: {1, 2}, guardsInRows: {6, 128}, newWay: {2, 26}, withoutAWarning: {0, 14},
+	guardsInRows: {6, 128}, newWay: {2, 26}, withoutAWarning: {0, 14},
 	undoneDelete: {0, 4}, undoneGuard: {0, 3},
 }
 
