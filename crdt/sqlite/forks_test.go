@@ -139,6 +139,17 @@ func TestAMoveBringsNoTokenBack(t *testing.T) {
 	}
 }
 
+func TestADrillBringsNoBackendOfAnAgentBack(t *testing.T) {
+	f := newForkTest(t)
+	f.old.run(addBackend("agent", "db"), "INSERT INTO registrations (id) VALUES ('agent')")
+	p := f.restore("new key")
+	f.old.run("DELETE FROM backends; DELETE FROM registrations")
+	f.old.confirm()
+	p.restartWithKey("old key")
+	f.old.pull(p, 1<<20)
+	f.old.wantRows(blogAndDB)
+}
+
 func TestANoteNamesTheUndoOfAForkedRemoval(t *testing.T) {
 	f := newForkTest(t)
 	p := f.restore("new key")

@@ -2,6 +2,7 @@ package sqlite
 
 import (
 	"context"
+	"slices"
 
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/crdt/internal/removals"
@@ -63,7 +64,11 @@ func (b *batch) claimForMesh(k controlRow, isOwnFile bool) error {
 		return err
 	}
 	var records []crdt.Record
+	isRegistered := map[crdt.Key]bool{}
 	err := b.scan(b.ctx, b.c, "", func(rec crdt.Record, damaged error) error {
+		if damaged == nil && rec.Table == Registrations.Name && rec.Live() {
+			isRegistered[ownerOfKey(rec.Key)] = true
+		}
 		getsMark := rec.Live() || isOwnFile && isRemoval(rec)
 		if damaged == nil && getsMark && isExported(rec.Key) && len(rec.Cells) < maxColumns {
 			records = append(records, clone(rec))
@@ -73,6 +78,8 @@ func (b *batch) claimForMesh(k controlRow, isOwnFile bool) error {
 	if err != nil {
 		return err
 	}
+	// A marked row is new to every peer. So the backend of an agent that has left would return without its registration.
+	records = slices.DeleteFunc(records, func(rec crdt.Record) bool { return isRegistered[ownerOfKey(rec.Key)] })
 	mark, now := removals.MarkForked, b.Now()
 	if isOwnFile {
 		mark = removals.MarkLeft
@@ -84,7 +91,7 @@ func (b *batch) claimForMesh(k controlRow, isOwnFile bool) error {
 	return b.flush()
 }
 
-// isExported reports whether "edgeproxy export" has such a row. Tokens and devices are not among them, so their
+// isExported reports whether "edgeproxy export" has rows of this kind. Tokens and devices are not among them, so their
 // removal counts in any mesh.
 func isExported(key crdt.Key) bool {
 	switch ownerOfKey(key).Table {
