@@ -59,6 +59,12 @@ func (r restorer) writeTables(how RowRestore) (hasChanged bool, err error) {
 			return false, err
 		}
 	}
+	hasServices := slices.ContainsFunc(restored, func(t Table) bool { return t.Name == Services.Name })
+	if how.Prune && hasServices {
+		if err := r.closeUnknownApps(); err != nil {
+			return false, err
+		}
+	}
 	after, err := r.countCaptured()
 	if err != nil || !how.AsWritten {
 		return after > before, err
@@ -118,11 +124,27 @@ func (r restorer) writeTable(t Table) error {
 func (r restorer) pruneTable(t Table) error {
 	condition := isOperatorsRow(t)
 	if t.Name == DefaultApps.Name {
-		// An app that the copy does not know stays closed, because its agents may still be there.
+		// An app that the copy does not know stays closed, because its agents may return.
 		const app = "substr(id, length('" + mesh.MarkClosed + "') + 1)"
 		condition = "id NOT GLOB '" + mesh.MarkClosed + "*' OR " + app + " IN (SELECT app FROM copy.backends) OR '" +
 			mesh.MarkServed + "' || " + app + " IN (SELECT id FROM copy.default_apps)"
 	}
 	const absent = "DELETE FROM main.%[1]s WHERE (%[3]s) AND NOT EXISTS (SELECT 1 FROM copy.%[1]s c WHERE c.%[2]s = main.%[1]s.%[2]s)"
 	return r.c.exec(r.ctx, fmt.Sprintf(absent, t.Name, quoteName(t.Columns[0]), condition))
+}
+
+// closeUnknownApps takes the apps of registered backends off the default listener, unless the copy has backends of them
+// or serves them there. These backends stay, but their service and its guards may be gone.
+func (r restorer) closeUnknownApps() error {
+	const insert = `INSERT OR IGNORE INTO main.default_apps (id, was_served)
+		SELECT DISTINCT ?1 || app, 1 FROM main.backends
+		WHERE id IN temp.registered AND app NOT IN (SELECT app FROM copy.backends WHERE app IS NOT NULL)`
+	columns, err := r.columns("copy", DefaultApps.Name)
+	if err != nil {
+		return err
+	}
+	if len(columns) == 0 {
+		return r.c.exec(r.ctx, insert, mesh.MarkClosed)
+	}
+	return r.c.exec(r.ctx, insert+" AND NOT EXISTS (SELECT 1 FROM copy.default_apps WHERE id = ?2 || app)", mesh.MarkClosed, mesh.MarkServed)
 }

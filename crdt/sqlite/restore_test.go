@@ -44,7 +44,8 @@ func TestMergeOfABackupLosesNoConcurrentWrite(t *testing.T) {
 
 	merging, stop := context.WithCancel(t.Context())
 	var writer sync.WaitGroup
-	confirmed := 0
+	put(t, p.Store, "first")
+	confirmed := 1
 	writer.Go(func() {
 		for n := 0; merging.Err() == nil; n++ {
 			if p.Write(t.Context(), func(tx *Tx) error { return tx.Put(Backends, fmt.Sprint("b", n), nil) }) == nil {
@@ -97,6 +98,19 @@ func TestPruneIsOneChangeThatSparesAgentsAndTokens(t *testing.T) {
 	p.wantRows(before)
 }
 
+func TestPruneClosesTheAppOfAnAgentThatLosesItsService(t *testing.T) {
+	p := newRecordingPop(t, newPath(t), "a")
+	p.run(addBackend("a", "old"), "INSERT INTO registrations (id) VALUES ('a')", "INSERT INTO default_apps (id) VALUES ('served/asleep')")
+	backup := p.backUp()
+	p.run(addDB, addRule("guard", "db", "NULL"), "INSERT INTO default_apps (id) VALUES ('served/db')",
+		addBackend("b", "db"), addBackend("c", "asleep"), "INSERT INTO registrations (id) VALUES ('b'), ('c')")
+	must(RestoreRows(t.Context(), p.path, backup, RowRestore{Prune: true}))
+	p.wantRows("a b c")
+	if got := cell(t, p.path, "SELECT group_concat(id, ' ') FROM (SELECT id FROM default_apps ORDER BY id)"); got != "closed/db served/asleep" {
+		t.Errorf("the marks are %q", got)
+	}
+}
+
 func TestPruneLeavesTheTablesThatABackupLacks(t *testing.T) {
 	p := newRecordingPop(t, newPath(t), "a")
 	p.run(addDB, addPrivate, addBackend("a", "db"))
@@ -139,6 +153,16 @@ func TestAnEditedCopyDoesNotMeetTheOldLog(t *testing.T) {
 	pollChange(t, p.Store)
 	p.wantRows("db edit services/db/restrict_private")
 	wantIntact(t, p.path)
+}
+
+func TestACheckpointOfOwnEditsIsNoCopy(t *testing.T) {
+	p := newRecordingPop(t, newPath(t), "a")
+	settle(t, p.Store)
+	put(t, p.Store, "first") // the first write of a process gets its record later
+	raw(t, p.path, "PRAGMA wal_checkpoint(PASSIVE)")
+	if p.isCopiedOverLocked(t.Context(), must(identify(p.path))) {
+		t.Error("the store takes its own write for that of a copy")
+	}
 }
 
 func TestAFirstWriteBeginsAnEpochOnlyIfAPeerIsSilent(t *testing.T) {

@@ -25,11 +25,12 @@ type RestoreOptions struct {
 
 // Restored is the result of a restore.
 type Restored struct {
-	Backends   mesh.Backends // the valid ones of the backup
-	HasPeers   bool          // the POP knows another one
-	IsReplaced bool          // the database was missing or damaged, or no POP had used it
-	HasChanged bool          // a row is different now
-	IsUndoable bool          // the restore has made a change that the history shows
+	Backends    mesh.Backends // the valid ones of the backup
+	HasPeers    bool          // the POP knows another one
+	IsReplaced  bool          // the database was missing or damaged, or no POP had used it
+	HasChanged  bool          // a row is different now
+	IsAsWritten bool          // the backup's rows count as written now
+	IsUndoable  bool          // the restore has made a change that the history shows
 }
 
 // RestoreBackup restores the file from into the database db, on which a daemon may run.
@@ -41,8 +42,7 @@ func RestoreBackup(ctx context.Context, db, from string, opts RestoreOptions) (r
 	if err != nil {
 		return r, restoreError(from, err)
 	}
-	known, _ := peers.Open(db+".peers", disk.WriteJSON) // a POP starts without a list that it cannot read
-	r = Restored{Backends: tables.BackendsOf(img), HasPeers: len(known.List()) > 0}
+	r = Restored{Backends: tables.BackendsOf(img), HasPeers: mayHavePeers(db)}
 	job := restoreJob{name: db, db: db, opts: opts}
 	if real, err := filepath.EvalSymlinks(db); err == nil {
 		job.db = real
@@ -72,6 +72,8 @@ func RestoreBackup(ctx context.Context, db, from string, opts RestoreOptions) (r
 	case err != nil:
 		return r, err
 	case isIntact:
+		job.opts.AsWritten = opts.AsWritten || !sqlite.IsReplica(ctx, job.backup) // the rows of a file made by hand have no timestamps
+		r.IsAsWritten = job.opts.AsWritten
 		hasMerged, hasWritten, err := job.merge(ctx, r.HasPeers)
 		r.HasChanged, r.IsUndoable = hasMerged || hasWritten, hasWritten
 		return r, err
@@ -79,8 +81,15 @@ func RestoreBackup(ctx context.Context, db, from string, opts RestoreOptions) (r
 		return r, fmt.Errorf("nothing was restored: %s is missing or damaged, so it cannot tell which rows the mesh has\n"+
 			"restore without flags, let the POP get the rows of the others, and then repeat this command", db)
 	}
-	r.IsReplaced, r.HasChanged = true, true
+	r.IsReplaced, r.IsAsWritten, r.HasChanged = true, opts.AsWritten, true
 	return r, job.replace(ctx)
+}
+
+// mayHavePeers reports whether the POP of a database knows another one, however long that has been silent. The return of a
+// POP that only seems alone would reach that peer later, and revert its changes too.
+func mayHavePeers(db string) bool {
+	known, err := peers.Open(db+".peers", disk.WriteJSON)
+	return err != nil || len(known.List())+len(known.Lost()) > 0
 }
 
 // restoreJob has the files of one restore.
@@ -96,7 +105,7 @@ type restoreJob struct {
 // isIntact reports whether the database has records, and is not damaged. It returns an error if it cannot tell.
 func (j restoreJob) isIntact(ctx context.Context) (bool, error) {
 	_, err := sqlite.Inspect(ctx, j.db)
-	for _, unusable := range []error{sqlite.ErrVanished, sqlite.ErrDamaged, sqlite.ErrShape, sqlite.ErrNewer} {
+	for _, unusable := range []error{sqlite.ErrVanished, sqlite.ErrDamaged, sqlite.ErrShape} {
 		if errors.Is(err, unusable) {
 			return false, nil
 		}
@@ -107,15 +116,15 @@ func (j restoreJob) isIntact(ctx context.Context) (bool, error) {
 // merge restores into an intact database. It reports whether the backup's records have changed a row, and whether
 // a change of this POP has.
 func (j restoreJob) merge(ctx context.Context, hasPeers bool) (hasMerged, hasWritten bool, err error) {
-	asWritten := j.opts.AsWritten || !sqlite.IsReplica(ctx, j.backup) // the rows of a file made by hand have no timestamps
-	if !asWritten {
+	how := sqlite.RowRestore{AsWritten: j.opts.AsWritten, Prune: j.opts.Prune}
+	if !j.opts.AsWritten {
 		hasMerged, err = sqlite.MergeBackup(ctx, j.db, j.backup, j.dir)
 		if err != nil || hasPeers {
 			return hasMerged, false, err
 		}
+		how.Prune = true
 	}
-	returnsAlone := !hasPeers && !j.opts.AsWritten
-	hasWritten, err = sqlite.RestoreRows(ctx, j.db, j.backup, sqlite.RowRestore{AsWritten: asWritten, Prune: j.opts.Prune || returnsAlone})
+	hasWritten, err = sqlite.RestoreRows(ctx, j.db, j.backup, how)
 	return hasMerged, hasWritten, err
 }
 
