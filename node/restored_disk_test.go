@@ -1,6 +1,7 @@
 package node
 
 import (
+	"errors"
 	"os"
 	"testing"
 	"time"
@@ -92,5 +93,38 @@ func TestRestartsAddNoHead(t *testing.T) {
 		if heads := p.db.Replication().Heads(); len(heads) != 2 {
 			t.Errorf("two POPs have the heads %v", heads)
 		}
+	})
+}
+
+// TestAPOPThatIsSilentForDaysStillCounts: it may run behind a partition, until an operator forgets it.
+func TestAPOPThatIsSilentForDaysStillCounts(t *testing.T) {
+	needs.Declare(t, needs.Time, oneSimulation)
+	simulateWithDay(t, virtualDay, nearby, []string{public, public}, func(t *testing.T, m *virtualMesh) {
+		p, silent, ctx := m.pops[0], m.pops[1], t.Context()
+		backup := t.TempDir() + "/backup.db"
+		m.must(p.db.Store().Backup(ctx, backup))
+		_, err := p.SetService(ctx, "first", api.ServicePatch{Private: new(true)})
+		m.must(err)
+		m.net.Partition(silent.ip)
+		silent.stop()
+		m.await(5*virtualDay, func() error {
+			if len(p.db.Replication().Peers()) > 0 || p.db.Current().KnownKeys.Contains(silent.name) {
+				return errors.New("the silent POP is still expected")
+			}
+			return nil
+		})
+
+		if restored, err := Restore(ctx, p.dir+"/routing.db", backup, RestoreOptions{}); err != nil || restored.HasChanged {
+			t.Errorf("the restore has the result %+v, %v; want no change", restored, err)
+		}
+		addListener := func() error {
+			_, err := p.SetService(ctx, "first", api.ServicePatch{Listen: new(":5432")})
+			return err
+		}
+		if err := addListener(); !errors.Is(err, api.ErrConflict) {
+			t.Errorf("a listener behind --private gets the error %v, want a refusal", err)
+		}
+		m.must(p.Parts.Mesh.Forget(ctx, silent.name))
+		m.must(addListener())
 	})
 }

@@ -76,6 +76,19 @@ func (k *Known) Lost() []string {
 	return slices.Sorted(maps.Keys(k.lost))
 }
 
+// LostWithDisk returns the names of the lost POPs that are not ephemeral, sorted. They may return with changes of their own.
+func (k *Known) LostWithDisk() (names []string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for node, e := range k.lost {
+		if !poptags.IsEphemeral(e.Tags) {
+			names = append(names, node)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
 // keepLatest deletes all but the n POPs that were seen last.
 func keepLatest(peers map[string]peer, n int) {
 	for len(peers) > n {

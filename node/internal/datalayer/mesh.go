@@ -18,10 +18,10 @@ func (d *Database) POPs() *poplist.List {
 	return &poplist.List{}
 }
 
-// HasPeers reports whether the mesh has other POPs, or expects any back.
+// HasPeers reports whether the mesh has other POPs, or any may come back.
 func (d *Database) HasPeers() bool {
-	pops := d.POPs()
-	return len(pops.Peers)+len(pops.Missing) > 0
+	pops, r := d.POPs(), d.Replication()
+	return len(pops.Peers)+len(pops.Missing) > 0 || r != nil && len(r.LostPOPs()) > 0
 }
 
 // CatchUp waits until the snapshot has the changes of the other POPs. It returns the POPs that have not answered in time.

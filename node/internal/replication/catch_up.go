@@ -17,7 +17,8 @@ import (
 const askAgainAfter = 500 * time.Millisecond
 
 // CatchUp waits until this POP has stored all writes that the other POPs have now. It returns the sorted names of the
-// POPs for which that has not happened within questions.Timeout. It does not wait for POPs that never come back.
+// POPs for which that has not happened within questions.Timeout, and those of LostPOPs. It does not wait for POPs that
+// never come back.
 func (r *Replication) CatchUp(ctx context.Context) (silent []string) {
 	ctx, cancel := context.WithTimeout(ctx, questions.Timeout)
 	defer cancel()
@@ -37,8 +38,14 @@ func (r *Replication) CatchUp(ctx context.Context) (silent []string) {
 			silent = append(silent, name)
 		}
 	}
-	return silent
+	silent = append(silent, r.LostPOPs()...)
+	slices.Sort(silent)
+	return slices.Compact(silent)
 }
+
+// LostPOPs returns the POPs with a disk that have been silent for over a day, and that nobody has forgotten. They may
+// still run behind a partition.
+func (r *Replication) LostPOPs() []string { return r.knownPeers.LostWithDisk() }
 
 // catchUpWith reports whether this POP has the writes of a peer before ctx ends. known is the question of AskState.
 func (r *Replication) catchUpWith(ctx context.Context, name string, known []string) bool {

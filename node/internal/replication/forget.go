@@ -67,10 +67,11 @@ func (f *forgetter) Forget(ctx context.Context, pool *membership.Pool, names []s
 // check returns an error if a POP cannot be forgotten.
 func (f *forgetter) check(members []membership.Member, name string) error {
 	i := slices.IndexFunc(members, func(x membership.Member) bool { return x.Name == name })
+	isRemembered := f.Peers.Contains(name) || f.Keys.Contains(name) || slices.Contains(f.Peers.Lost(), name) // only one of these may be left
 	switch {
 	case name == f.Self:
 		return fmt.Errorf("%w: %s is this POP itself: use \"edgeproxy pop leave\" to remove it from the mesh", api.ErrConflict, name)
-	case i < 0 && !f.Peers.Contains(name) && !f.Keys.Contains(name): // after a restart only its key may be left of the POP
+	case i < 0 && !isRemembered:
 		return api.NotFound("POP", name)
 	case i >= 0 && isRunning(members[i]) && f.Streams.Heard(name):
 		// A live member that is not heard has died a moment ago, or is another machine that uses
