@@ -65,7 +65,7 @@ func (h *inventor) joinAfterClocksWentBack() {
 
 // machineTime is the clock of all machines.
 func (m *virtualMesh) machineTime() time.Time {
-	return time.Now().Add(time.Duration(m.clockStep.Add(m.stepPerReading.Load())))
+	return time.Now().Add(time.Duration(m.skipped.Load() + m.clockStep.Add(m.stepPerReading.Load())))
 }
 
 // awaitClocks waits until mesh time has followed the correction. A dead POP counts with its last known clock. So if

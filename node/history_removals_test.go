@@ -18,7 +18,7 @@ const clocksAheadBy = purgeTime + checkTime
 
 // removeDespiteCopy takes one of the removalSteps with a new backend, which the first POP removes and p has a copy of.
 func (h *inventor) removeDespiteCopy(step string, p *virtualPOP) error {
-	first, id := h.pops[0], fmt.Sprint("b", len(h.writers))
+	first := h.pops[0]
 	hasLastingDisk := p != first && !p.isEphemeral()
 	isPossible := map[string]bool{
 		"old-disk":     hasLastingDisk && !h.isStrict, // an old disk has rights that were given back
@@ -30,7 +30,7 @@ func (h *inventor) removeDespiteCopy(step string, p *virtualPOP) error {
 		return errSkipped
 	}
 	h.endFaults()
-	h.writers[id] = first
+	id := h.newBackendID(first)
 	h.must(first.create(id))
 	h.settle()
 	switch step {
