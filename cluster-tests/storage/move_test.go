@@ -46,4 +46,10 @@ func TestMoveASite(t *testing.T) {
 	harness.CheckReplication(t, "joined", eu, us)
 	harness.WaitForResult(t, "SELECT id, pop FROM backends JOIN backend_pops USING (id)", "example-com-eu|us", eu, us)
 	harness.WaitForResult(t, "SELECT value FROM services JOIN options ON id = 'services/' || app || '/restrict_routes'", "/admin allow=10.0.0.0/8", eu, us)
+	harness.WaitForEqualRows(t, harness.ConvergeTimeout, eu, us)
+	for name, p := range pops {
+		if notes := p.SQL(t, "SELECT note FROM crdt_conflicts"); notes != "" {
+			t.Errorf("%s warns: %s", name, notes)
+		}
+	}
 }

@@ -27,6 +27,7 @@ func (b *batch) noteConflicts(merged []change, parts []historyPart, found []conf
 		switch at := p.stamp.Time.Milli(); {
 		case p.stamp.Origin.Node == b.self.Node: // the file had lost it
 			b.recorder.intactSince = max(b.recorder.intactSince, at+1)
+		case p.isSparing: // it only keeps rows as they were
 		case at <= b.recorder.lastAt && !b.predatesJoin(p.stamp):
 			late = append(late, p)
 		}
@@ -62,10 +63,10 @@ func (b *batch) compareWithLocal(arrived []historyPart) (notes []conflicts.Note,
 	return notes, nil
 }
 
-// localChangesSince returns the changes of this POP since a time, the latest first.
+// localChangesSince returns the changes of this POP since a time, the latest first. It leaves out those of insertAgain.
 func (b *batch) localChangesSince(ms int64) (all []conflicts.Change, err error) {
 	// This POP's rows are in the order of time, so only the end of the table is read. The + keeps SQLite from using the index.
-	const query = `SELECT id, changed FROM changes WHERE +id >= ?1 AND +id < ?2 AND at_ms >= ?3 AND rowid > coalesce(
+	const query = `SELECT id, changed FROM changes WHERE +id >= ?1 AND +id < ?2 AND at_ms >= ?3 AND (author, via) IS NOT (?5, ?6) AND rowid > coalesce(
 		(SELECT rowid FROM changes WHERE +id >= ?1 AND +id < ?2 AND at_ms < ?3 ORDER BY rowid DESC LIMIT 1), 0)
 		ORDER BY rowid DESC LIMIT ?4`
 	var parts []historyPart
@@ -74,7 +75,7 @@ func (b *batch) localChangesSince(ms int64) (all []conflicts.Change, err error) 
 		err := rows.Scan(&p.id, &p.rows)
 		parts = append(parts, p)
 		return err
-	}, query, b.self.Node+":", b.self.Node+";", max(ms, b.recorder.intactSince), maxCompared)
+	}, query, b.self.Node+":", b.self.Node+";", max(ms, b.recorder.intactSince), maxCompared, sparingAuthor.Name, sparingAuthor.Via)
 	for i := 0; i < len(parts) && err == nil; i++ {
 		var c conflicts.Change
 		c, err = b.describe(parts[i])
@@ -88,6 +89,8 @@ type historyPart struct {
 	id    string
 	rows  []byte     // see history.Decode
 	stamp crdt.Stamp // with the time of its rows if that is later, see partTime
+
+	isSparing bool // insertAgain has made it
 }
 
 // newParts returns the parts of the history that changes add.
@@ -100,7 +103,8 @@ func newParts(changes []change) (parts []historyPart) {
 		if rows, ok := cell.Value.Any().([]byte); ok {
 			rowTime, _ := w.now.Cell("at_ms").Value.Any().(int64)
 			cell.Stamp.Time = max(cell.Stamp.Time, crdt.At(rowTime))
-			parts = append(parts, historyPart{textKey(w.now.Key), rows, cell.Stamp})
+			isSparing := w.now.Cell("author").Value == crdt.TextValue(sparingAuthor.Name) && w.now.Cell("via").Value == crdt.TextValue(sparingAuthor.Via)
+			parts = append(parts, historyPart{textKey(w.now.Key), rows, cell.Stamp, isSparing})
 		}
 	}
 	return parts
