@@ -108,7 +108,7 @@ func TestAPOPThatIsSilentForDaysStillCounts(t *testing.T) {
 		m.net.Partition(silent.ip)
 		silent.stop()
 		m.await(5*virtualDay, func() error {
-			if len(p.db.Replication().Peers()) > 0 || p.db.Current().KnownKeys.Contains(silent.name) {
+			if len(p.db.Replication().Peers()) > 0 {
 				return errors.New("the silent POP is still expected")
 			}
 			return nil

@@ -85,7 +85,7 @@ func ForkedRemoval(service crdt.Key, removedAt, change string) Note {
 	if change != "" {
 		remedy = "run: edgeproxy undo " + change
 	}
-	text := fmt.Sprintf("%s was removed at %s, and that also deletes its copy in the mesh on the other side of a restore; if you need the service, %s",
+	text := fmt.Sprintf("%s was removed at %s, which also deletes its restored copy; if you need the service, %s",
 		nameOf(service), removedAt, remedy)
 	return Note{Removed: service, App: idOf(service), Text: text}
 }

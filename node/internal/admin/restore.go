@@ -142,12 +142,11 @@ func (j restoreJob) replace(ctx context.Context) error {
 	if err := sqlite.KeepAccess(ctx, j.backup, j.name, j.opts.AsWritten); err != nil {
 		return err
 	}
-	switch {
-	case j.hasDaemon && sqlite.IsReplica(ctx, j.backup):
-		return sqlite.Overwrite(ctx, j.db, j.backup)
-	case j.hasDaemon:
-		_, err := sqlite.RestoreRows(ctx, j.db, j.backup, sqlite.RowRestore{AsWritten: true, Prune: j.opts.Prune})
-		return err
+	if j.hasDaemon {
+		if err := j.writeForDaemon(ctx); err != nil {
+			return fmt.Errorf("%w\nthe POP still runs on that database: stop it, and repeat this command", err)
+		}
+		return nil
 	}
 	// SQLite would apply the log of the old database to the new file.
 	for _, left := range []string{j.db + "-wal", j.db + "-shm"} {
@@ -162,6 +161,15 @@ func (j restoreJob) replace(ctx context.Context) error {
 		return fmt.Errorf("cannot restore the database: %w", err)
 	}
 	return nil
+}
+
+// writeForDaemon writes the backup into a damaged database. It fails if too little of that file is left.
+func (j restoreJob) writeForDaemon(ctx context.Context) error {
+	if sqlite.IsReplica(ctx, j.backup) {
+		return sqlite.Overwrite(ctx, j.db, j.backup)
+	}
+	_, err := sqlite.RestoreRows(ctx, j.db, j.backup, sqlite.RowRestore{AsWritten: true, Prune: j.opts.Prune})
+	return err
 }
 
 // restoreError adapts an error of the store to a backup. The store advises how to repair
