@@ -338,3 +338,18 @@ func TestTheUndoOfARemovalHasItsRoutesDespiteASecondRemoval(t *testing.T) {
 		}
 	}
 }
+
+func TestAGuardOfAServiceThatIsAddedAgainOutlastsAnEarlierDrop(t *testing.T) {
+	const addGuard = "INSERT INTO options VALUES ('services/db/restrict_routes', '/ allow=DE')"
+	pops := newPOPsWithDB(t, "a", "b")
+	a, b := pops[0], pops[1]
+	a.run(addGuard)
+	b.pull(a, 1<<20)
+	a.run(removeOptions)
+	b.run(removeDB + "; " + removeOptions)
+	b.run(addDB + "; " + addGuard)
+	exchange(a, b)
+	for _, p := range pops {
+		p.wantRows("db services/db/restrict_routes")
+	}
+}
