@@ -178,3 +178,18 @@ func TestAFileNamesTheLatestKey(t *testing.T) {
 		t.Errorf("a machine with only the new key has written %d records", len(marks))
 	}
 }
+
+func TestALateSparingOverwritesNoUpdate(t *testing.T) {
+	f := newForkTest(t)
+	p := f.restore("new key")
+	f.old.run(removeDB, removeOptions)
+	f.old.restartWithKey("new key")
+	beforeUpdate := p.firstPull()
+	p.pull(f.old, 1<<20)
+	p.run(updateDB)
+	must(f.old.Apply(t.Context(), "new", beforeUpdate))
+	exchange(p, f.old)
+	if got := cell(t, f.old.path, "SELECT coalesce(health_check, '') FROM services WHERE app = 'db'"); got != "tcp" {
+		t.Errorf("the health check is %q", got)
+	}
+}
