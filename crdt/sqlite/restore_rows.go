@@ -9,7 +9,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
-// RowRestore says how RestoreRows writes.
+// RowRestore has the options of RestoreRows. The zero value writes the rows that differ, and deletes none.
 type RowRestore struct {
 	// AsWritten also writes the rows that do not differ, because the mesh may have newer values that have not arrived yet.
 	AsWritten bool
