@@ -16,12 +16,17 @@ type SleepQuestion struct {
 	State wake.Question `json:"state"`
 	After int64         `json:"after_ms"`       // for which the backend must be unused before it sleeps
 	Addr  string        `json:"addr,omitempty"` // of the backend, as the agent knows it
+
+	StopFailure string `json:"stop_failure,omitempty"` // for a warning of status; empty: the last stop has not failed
 }
 
 // SleepStep is the response to a SleepQuestion. It has no command and no argument for one.
 type SleepStep struct {
 	Do   wake.Step `json:"do,omitempty"`      // empty: ask again
 	Wait int64     `json:"wait_ms,omitempty"` // the queue timeout of the app
+
+	// CutOff is set if the POP misses half of the mesh. The agent should then also ask another POP.
+	CutOff bool `json:"cut_off,omitempty"`
 }
 
 // AskSleep waits up to SleepPollTime for the next step of a backend's agent. It returns ErrNotFound if the backend is

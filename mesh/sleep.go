@@ -1,6 +1,9 @@
 package mesh
 
-import "strings"
+import (
+	"strings"
+	"time"
+)
 
 // This file reads the state of a backend whose agent starts and stops it. Package wake decides when.
 
@@ -12,8 +15,16 @@ const (
 	StartFailed = "start failed" // the cause follows
 )
 
-// Wakeable selects the backends for which MayWake is true.
-var Wakeable = NewCondition((*Backend).MayWake)
+// NoAgent replaces Asleep and Starting in a snapshot while no POP hears the backend's agent. The backend is down then.
+const NoAgent = "asleep, and no POP hears its agent"
+
+// Conditions about sleep.
+var (
+	Sleeping = NewCondition((*Backend).Sleeps)
+	Wakeable = NewCondition((*Backend).MayWake)
+	// Awaited selects the backends for which clients wait. An agent that is not heard may be restarting.
+	Awaited = NewCondition(func(b *Backend) bool { return b.IsStopped() && b.isInService() })
+)
 
 // SleepState returns Asleep or Starting if the backend's agent reports one of them, and otherwise "".
 func (b *Backend) SleepState() string {
@@ -31,6 +42,14 @@ func (b *Backend) Sleeps() bool { return b.SleepState() != "" }
 
 // MayWake reports whether the backend sleeps, and gets clients once it is awake.
 func (b *Backend) MayWake() bool { return b.Sleeps() && b.isInService() }
+
+// LacksAgent reports whether the backend sleeps, and cannot be started.
+func (b *Backend) LacksAgent() bool {
+	return b.Registration != nil && b.Registration.Failing == NoAgent
+}
+
+// IsStopped reports whether the backend sleeps, with or without an agent.
+func (b *Backend) IsStopped() bool { return b.Sleeps() || b.LacksAgent() }
 
 // StartFailure returns why the last start of the backend has failed, or "" if it has not.
 func (b *Backend) StartFailure() string {
@@ -57,11 +76,44 @@ func (s *Snapshot) SleeperAt(b *Backend) *Backend {
 func (s *Snapshot) WithAwake(ids []string) (next *Snapshot, differs bool) {
 	awake := map[string]*Backend{}
 	for _, id := range ids {
-		if b, ok := s.Backend(id); ok && b.Sleeps() {
+		if b, ok := s.Backend(id); ok && b.IsStopped() {
 			awake[id] = b.WithFailing("")
 		}
 	}
 	next = new(*s)
 	next.Backends = s.Backends.With(awake)
 	return next, len(awake) > 0
+}
+
+// Override is a value for Registration.Failing that is newer than the row's.
+type Override struct {
+	Failing string
+	Since   time.Time // in mesh time
+}
+
+// WithOverrides returns the set in which some registered backends have another state than their rows.
+func (set Backends) WithOverrides(byID map[string]Override) Backends {
+	changed := make(map[string]*Backend, len(byID))
+	for id, o := range byID {
+		b := set.Get(id)
+		changed[id] = b.WithFailing(o.Failing)
+		changed[id].Registration.row, changed[id].Registration.overriddenAt = b.Registration, o.Since
+	}
+	return set.With(changed)
+}
+
+// Row returns the registration as it is stored, without an Override.
+func (r *Registration) Row() *Registration {
+	if r.row != nil {
+		return r.row
+	}
+	return r
+}
+
+// StateTime returns the time of the heartbeat that has set Failing.
+func (r *Registration) StateTime() time.Time {
+	if r.row != nil {
+		return r.overriddenAt
+	}
+	return r.Heartbeat
 }

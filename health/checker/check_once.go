@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/health"
 	"github.com/edgeproxy/edgeproxy/internal/sys"
@@ -47,11 +48,24 @@ func (c *Checker) check(ctx context.Context, t Target) (redirect string, err err
 	default:
 		err = c.checkTCP(ctx, t)
 	}
-	if err != nil && ctx.Err() == context.DeadlineExceeded && !errors.Is(err, ErrMismatch) {
-		return "", fmt.Errorf("%w within %s", ErrTimeout, t.Check.Timeout)
+	deadline, _ := ctx.Deadline() // the connect's own deadline can fire before ctx ends
+	if err == nil || time.Now().Before(deadline) || errors.Is(err, ErrMismatch) {
+		return redirect, err
 	}
-	return redirect, err
+	timeout := fmt.Errorf("%w within %s", ErrTimeout, t.Check.Timeout)
+	if IsConnectError(err) {
+		return "", connectError{timeout}
+	}
+	return "", timeout
 }
+
+// connectError marks the error of a check that got no connection.
+type connectError struct{ error }
+
+func (e connectError) Unwrap() error { return e.error }
+
+// IsConnectError reports whether a check has failed because it got no connection.
+func IsConnectError(err error) bool { return errors.As(err, new(connectError)) }
 
 // atCheckedPort returns the target at the port of its check. Another port has its own protocol.
 func (t Target) atCheckedPort() Target {
@@ -88,7 +102,10 @@ func (t Target) host() string {
 // dial connects to a backend as its clients do.
 func (c *Checker) dial(ctx context.Context, t Target) (dialer.Conn, error) {
 	conn, _, err := c.dialer.Dial(ctx, dialer.Target{Endpoint: mesh.Endpoint{Addr: t.Addr, Transport: t.Transport}, Protocol: t.protocol()})
-	return conn, err
+	if err != nil {
+		return nil, connectError{err}
+	}
+	return conn, nil
 }
 
 // sendHeader sends the PROXY header that the backend expects, if any.

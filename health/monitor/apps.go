@@ -64,6 +64,9 @@ func (m *Monitor) App(name string, now time.Time) (a App) {
 					a.Since, a.First = v.Since, b.ID
 				}
 			}
+			if b.LacksAgent() {
+				cause = mesh.NoAgent
+			}
 			if twin := snap.SleeperAt(b); twin != nil {
 				cause = "the sleeping backend " + twin.ID + " has the same address, so remove this one"
 			}

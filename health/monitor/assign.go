@@ -147,7 +147,7 @@ func (m *Monitor) targetsLocked(backends iter.Seq[*mesh.Backend], before *mesh.S
 		if check.Kind == mesh.CheckOff || !b.Healthy || b.Deleted {
 			continue // the operator's setting has priority over checks
 		}
-		if b.Sleeps() || b.StartFailure() != "" {
+		if b.IsStopped() || b.StartFailure() != "" {
 			continue // a verdict would outlast the start
 		}
 		if !m.isCheckerLocked(b, snap, assignment) {

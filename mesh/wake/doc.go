@@ -7,13 +7,14 @@
 //	awake ──unused──> leaving ──no POP uses it──> stopping ──> asleep ──clients wait──> starting ──> awake
 //	  ^──clients wait───┘                                                                  └──> failed ──> leaving
 //
-// From leaving until the end of the start, the backend's row says that it sleeps, so no POP sends it a client.
+// From leaving until the end of the start, the backend's state is asleep or starting, so no POP sends it a client.
+// Each POP's [Board] takes that state from the row, or from a report that is newer.
 //
-// POPs tell each other only how many clients wait ([Demand]) and how they use a backend ([Usage]). They put the backends
+// POPs also tell each other how many clients wait ([Demand]) and how they use a backend ([Usage]). They put the backends
 // of an app into the same order, by weight and then by ID. So they agree on which ones start, without a leader.
 //
-// Three things always hold, and TestModel checks them. A waiting client gets a backend. No backend is stopped while a live
-// POP uses it. A backend that no POP uses is stopped.
+// Three things always hold, and TestModel checks them. A waiting client gets a backend. No backend is stopped while a
+// POP uses it. A backend that no POP uses is stopped. docs/internals/sleep.md has all states, and the limits in a partition.
 package wake
 
 import "time"
@@ -39,10 +40,23 @@ const (
 	MayReset Question = "broken"
 	// MustStart is about a backend that is stopped. The step is Start.
 	MustStart Question = "stopped"
+	// Busy gets no step. It shows that the agent is alive while it waits for a command.
+	Busy Question = "busy"
 )
 
 // IsValid reports whether q is one of the constants.
-func (q Question) IsValid() bool { return q == MaySleep || q == MustStart || q.awaitsStop() }
+func (q Question) IsValid() bool {
+	return q == MaySleep || q == MustStart || q == Busy || q.awaitsStop()
+}
+
+// ForOtherSide returns the question for a second POP while the agent's own is cut off. That one may only start the
+// backend, because it does not know the clients of the first.
+func (q Question) ForOtherSide() Question {
+	if q == MustStart || q.awaitsStop() {
+		return MustStart
+	}
+	return Busy
+}
 
 func (q Question) awaitsStop() bool { return q == MayStop || q == MayReset }
 

@@ -18,14 +18,14 @@ const (
 type Usage struct {
 	Opened      int64 `json:"opened"`      // connections and requests since the process started
 	Connections int64 `json:"connections"` // open now, with streams
-	AsleepMS    int64 `json:"asleep_ms"`   // the heartbeat of the row if that says asleep, and otherwise 0; in a sum, the earliest
+	AsleepMS    int64 `json:"asleep_ms"`   // the time of the backend's state if it is stopped, and otherwise 0; in a sum, the earliest
 }
 
 // UsageOf returns a POP's use of a backend. b is nil if the POP lacks the row.
 func UsageOf(b *mesh.Backend, opened, connections int64) Usage {
 	u := Usage{Opened: opened, Connections: connections}
-	if b != nil && b.Sleeps() {
-		u.AsleepMS = b.Registration.Heartbeat.UnixMilli()
+	if b != nil && b.IsStopped() {
+		u.AsleepMS = b.Registration.StateTime().UnixMilli()
 	}
 	return u
 }
@@ -40,11 +40,15 @@ func (u Usage) Plus(other Usage) Usage {
 	return Usage{u.Opened + other.Opened, u.Connections + other.Connections, min(u.AsleepMS, other.AsleepMS)}
 }
 
-// hasLeft reports whether all POPs have stopped using a backend. The row of an earlier sleep does not count, because the
-// row of the time in between may still reach that POP.
+// hasLeft reports whether all POPs have stopped using a backend. An earlier sleep does not count, because the
+// state of the time in between may still reach that POP.
 func (u Usage) hasLeft(b *mesh.Backend) bool {
-	return u.Connections == 0 && u.AsleepMS >= b.Registration.Heartbeat.UnixMilli()
+	return u.Connections == 0 && u.AsleepMS >= b.Registration.StateTime().UnixMilli()
 }
+
+// MissesHalf reports whether a POP that hears so many others cannot ask half of the mesh. It may then be the one that
+// is cut off, so it does not take the silent POPs for dead.
+func MissesHalf(heard, silent int) bool { return silent > heard }
 
 // use has the times of one backend's surveys, and the result of the last one.
 type use struct {
@@ -90,6 +94,10 @@ func (p *Planner) Surveyed(id string, sum Usage, began time.Time) {
 // while any is used. A complete survey must confirm each sleep, so none begins while a POP cannot take part.
 func (p *Planner) planSleep(app App, index int, w *watch, idleTime time.Duration, now time.Time) (step Step, survey []string) {
 	b := app.Backends[index]
+	if b.IsCutOff {
+		w.neededAt, w.usedAt = now, now
+		return "", nil
+	}
 	watched, maySpare := app.Backends[index:index+1], false
 	if app.IsPooled && b.Works && b.HardLimit > 0 {
 		slots := app.slotsBefore(index)

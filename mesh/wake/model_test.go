@@ -8,59 +8,66 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
-	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/wake"
 )
 
-var seeds = flag.Uint64("seeds", 12, "number of histories of TestModel")
-
-const (
-	tick       = 25 * time.Millisecond
-	idleTime   = 3 * time.Second
-	detectTime = 5 * time.Second // after which the other POPs list a silent one as failed
+var (
+	seeds     = flag.Uint64("seeds", 2*uint64(len(kinds)), "number of histories of TestModel")
+	firstSeed = flag.Uint64("first-seed", 0, "seed of the first history of TestModel")
 )
 
-// TestModel puts three POPs with a worker each through random jobs and faults, in virtual time. No job may wait in vain, no
-// running job may be stopped, and in the end all workers must be stopped.
+const (
+	tick       = 50 * time.Millisecond
+	idleTime   = 3 * time.Second
+	detectTime = 5 * time.Second  // after which the other POPs list a silent one as failed
+	settleTime = 15 * time.Second // after the end of a fault, in which the fallback may still get jobs
+)
+
+// TestModel puts three POPs and their workers through random jobs and faults, in virtual time. The app has a fallback.
+// No job may wait in vain, get a worker that cannot finish it, or get the fallback while a worker could serve it. In the
+// end all workers must be stopped.
 //
-// A partition cuts a POP off together with its worker. A POP that returns gets the rows before it serves. Commands neither
-// fail nor hang: TestSleeper has those.
+// The model leaves out what docs/internals/sleep.md lists under "Limits". Start commands do not fail: TestSleeper has that.
 func TestModel(t *testing.T) {
 	needs.Slow(t, needs.Landing)
 	var starts, served int
-	for seed := range *seeds {
-		w := newWorld(t, seed)
-		for end := w.now.Add(3 * time.Minute); w.now.Before(end); w.advance() {
-			w.addJobs()
-			w.addFault()
-		}
-		for end := w.now.Add(time.Minute); w.now.Before(end); w.advance() {
-		}
-		for _, b := range w.workers {
-			if b.runs {
-				w.fail("%s still runs after an idle minute, with the row %q", b.id, b.row.failing)
+	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			w := newWorld(t, seed)
+			for end := w.now.Add(5 * time.Minute); w.now.Before(end); w.advance() {
+				w.addJobs()
+				w.addMeshFault()
+				w.addWorkerFault()
 			}
-		}
-		starts, served = starts+w.starts, served+w.served
+			for end := w.now.Add(3 * time.Minute); w.now.Before(end); w.advance() {
+			}
+			for _, b := range w.workers {
+				if b.runs {
+					w.fail("%s still runs long after the last job and fault", b.id)
+				}
+			}
+			starts, served = starts+w.starts, served+w.served
+		})
 	}
-	if perHistory := int(*seeds); starts < 5*perHistory || served < 30*perHistory {
+	if perHistory := int(*seeds); !t.Failed() && (starts < 5*perHistory || served < 30*perHistory) {
 		t.Errorf("only %d starts and %d jobs, so the histories show little", starts, served)
 	}
 }
 
 type world struct {
 	t      *testing.T
-	seed   uint64
 	random *rand.Rand
 	now    time.Time
 
-	isPooled bool // with a hard limit of 1; otherwise without a limit
-	pops     []*pop
-	workers  []*worker
-	jobs     []*job
-	timers   []timer
+	kind         kind // of all workers, so that none hides the faults of another
+	isPooled     bool // with a hard limit of 1; otherwise without a limit
+	knowsAllPOPs bool // each agent; otherwise it has only the POP of its machine
+	pops         []*pop
+	workers      []*worker // each is on the machine of the POP with its index
+	jobs         []*job
+	timers       []timer
+	events       []string
 
 	starts, served int
 }
@@ -68,33 +75,6 @@ type world struct {
 type timer struct {
 	at time.Time
 	do func()
-}
-
-type pop struct {
-	index       int
-	lag         time.Duration // to the middle of the network
-	isDead      bool
-	isCut       bool
-	silentSince time.Time // while it is dead or cut off
-
-	planner *wake.Planner
-	rows    [3]row
-	opened  [3]int64
-}
-
-type row struct {
-	failing string
-	at      time.Time
-}
-
-type worker struct {
-	id      string
-	index   int
-	runs    bool
-	readyAt time.Time
-
-	agent *wake.Sleeper // nil while it is dead
-	row   row           // the last one that its agent has written
 }
 
 type job struct {
@@ -106,21 +86,38 @@ type job struct {
 }
 
 func newWorld(t *testing.T, seed uint64) *world {
-	w := &world{t: t, seed: seed, random: rand.New(rand.NewPCG(seed, 0)), now: start, isPooled: seed%2 == 0}
-	for i := range 3 {
-		w.pops = append(w.pops, &pop{index: i, lag: w.between(0, 300*time.Millisecond), planner: new(wake.Planner)})
+	w := &world{t: t, random: rand.New(rand.NewPCG(seed, 0)), now: start, kind: kinds[seed%uint64(len(kinds))]}
+	workers := 1 + 2*w.random.IntN(2)
+	w.knowsAllPOPs, w.isPooled = w.random.IntN(3) > 0, workers == 3 && w.kind.isQuick() && w.random.IntN(3) > 0
+	for i := range workers {
 		w.workers = append(w.workers, &worker{id: fmt.Sprint("worker-", i), index: i, agent: wake.NewSleeper(idleTime)})
+	}
+	for i := range 3 {
+		w.pops = append(w.pops, w.newPOP(i))
 	}
 	return w
 }
 
+// note records an event, for the output of a history that fails.
+func (w *world) note(format string, args ...any) {
+	w.events = append(w.events, fmt.Sprintf("%8s %s", w.now.Sub(start), fmt.Sprintf(format, args...)))
+}
+
 func (w *world) fail(format string, args ...any) {
 	w.t.Helper()
-	w.t.Fatalf("seed %d, after %s: %s", w.seed, w.now.Sub(start), fmt.Sprintf(format, args...))
+	for _, event := range w.events[max(len(w.events)-20, 0):] {
+		w.t.Log(event)
+	}
+	for _, p := range w.pops {
+		for b := range p.view.All() {
+			w.t.Logf("%s has %s as %q", p.name, b.ID, b.Registration.Failing)
+		}
+	}
+	w.t.Fatalf("%s, after %s: %s", w.kind.name, w.now.Sub(start), fmt.Sprintf(format, args...))
 }
 
 func (w *world) between(least, most time.Duration) time.Duration {
-	return least + time.Duration(w.random.Int64N(int64(most-least)))
+	return least + time.Duration(w.random.Int64N(int64(most-least)+1))
 }
 
 // happens reports true once in the given time, on average.
@@ -141,90 +138,70 @@ func (w *world) advance() {
 			t.do()
 		}
 	}
-	w.advanceJobs()
 	for _, b := range w.workers {
-		w.advanceAgent(b)
+		w.advanceWorker(b)
 	}
 	for _, p := range w.pops {
-		w.plan(p)
+		w.advancePOP(p)
 	}
-}
-
-func (p *pop) reaches(other *pop) bool {
-	bothLive, neitherIsCut := !p.isDead && !other.isDead, !p.isCut && !other.isCut
-	return bothLive && (p == other || neitherIsCut)
-}
-
-func (w *world) reachesWorker(p *pop, b *worker) bool {
-	return p.index == b.index || !p.isCut && !w.pops[b.index].isCut
-}
-
-// popOf returns the POP that an agent uses, or nil.
-func (w *world) popOf(b *worker) *pop {
-	for i := range w.pops {
-		if p := w.pops[(b.index+i)%len(w.pops)]; !p.isDead && w.reachesWorker(p, b) {
-			return p
-		}
-	}
-	return nil
+	w.dropJobs(w.advanceJob)
 }
 
 func (w *world) addJobs() {
 	count := 0
-	if w.happens(4 * time.Second) {
+	if w.happens(6 * time.Second) {
 		count = 1
 	} else if w.happens(time.Minute) {
-		count = 10
+		count = 6
 	}
 	for range count {
-		works := []time.Duration{0, 0, time.Second, 2 * time.Second, 5 * time.Second} // 0 is too short for any report
-		if p := w.pops[w.random.IntN(3)]; !p.isDead {
+		works := []time.Duration{0, 0, time.Second, 2 * time.Second, 15 * time.Second} // 0 is too short for any report
+		if w.isPooled {
+			works[4] = 5 * time.Second // or the queue is longer than its timeout
+		}
+		if p := w.pops[w.random.IntN(3)]; !p.isDead && !p.isLeaving {
 			w.jobs = append(w.jobs, &job{pop: p, arrived: w.now, work: works[w.random.IntN(len(works))]})
 		}
 	}
 }
 
-func (w *world) addFault() {
-	p, b := w.pops[w.random.IntN(3)], w.workers[w.random.IntN(3)]
-	isSound := !p.isDead && !p.isCut
-	switch {
-	case w.happens(40*time.Second) && isSound: // the POP is killed
-		p.isDead, p.silentSince, p.planner, p.opened = true, w.now, new(wake.Planner), [3]int64{}
-		w.dropJobs(func(j *job) bool { return j.pop == p })
-		w.after(w.between(time.Second, 12*time.Second), func() { p.isDead = false; w.syncRows() })
-	case w.happens(40*time.Second) && isSound: // it is cut off
-		p.isCut, p.silentSince = true, w.now
-		w.dropJobs(func(j *job) bool { return j.worker != nil && !w.reachesWorker(j.pop, j.worker) })
-		w.after(w.between(time.Second, 20*time.Second), func() { p.isCut = false; w.syncRows() })
-	case w.happens(20 * time.Second): // it is upgraded
-		p.planner, p.opened = new(wake.Planner), [3]int64{}
-	case w.happens(30*time.Second) && b.agent != nil: // the agent is killed, and its stop command ends before the next one begins
-		b.agent = nil
-		w.after(w.between(3*time.Second, 8*time.Second), func() { b.agent = wake.NewSleeper(idleTime) })
-	case w.happens(time.Minute): // the worker crashes
-		b.runs = false
-		w.dropJobs(func(j *job) bool { return j.worker == b })
-	case w.happens(time.Minute) && b.agent != nil && !b.agent.IsStopping(): // an operator starts it
-		w.startWorker(b)
+// advanceJob routes a job that waits, and reports whether the job has ended.
+func (w *world) advanceJob(j *job) bool {
+	if j.worker != nil {
+		return w.now.Sub(j.servedAt) >= j.work
 	}
-}
-
-func (w *world) dropJobs(matches func(*job) bool) { w.jobs = slices.DeleteFunc(w.jobs, matches) }
-
-func (w *world) syncRows() {
-	for _, p := range w.pops {
-		for _, from := range w.pops {
-			for i := range p.rows {
-				p.merge(from, i, from.rows[i])
-			}
+	isAppUp := false
+	for i := range w.workers {
+		b := w.workers[(j.pop.index+i)%len(w.workers)]
+		works, isFull := w.works(j.pop, b), w.isPooled && w.connections(nil, b) > 0
+		if works && w.accepts(b) && !isFull {
+			w.serve(j, b)
+			return false
+		}
+		isAppUp = isAppUp || works || j.pop.view.Get(b.id).MayWake()
+	}
+	if w.now.Sub(j.arrived) > wake.DefaultWait {
+		w.fail("a job at %s has waited in vain", j.pop.name)
+	}
+	for _, b := range w.workers {
+		if !isAppUp && w.now.Sub(b.lostAt[j.pop.index]) > settleTime {
+			w.fail("a job at %s gets the fallback, although %s could serve it", j.pop.name, b.id)
 		}
 	}
+	return !isAppUp
 }
 
-func (p *pop) merge(from *pop, index int, r row) {
-	if p.reaches(from) && r.at.After(p.rows[index].at) {
-		p.rows[index] = r
+func (w *world) serve(j *job, b *worker) {
+	if !w.isReady(b) {
+		w.fail("%s sends a job to %s, which is frozen or still loads", j.pop.name, b.id)
 	}
+	j.worker, j.servedAt, b.usedAt = b, w.now, w.now
+	j.pop.opened[b.index]++
+	w.served++
+}
+
+func (w *world) dropJobs(matches func(*job) bool) {
+	w.jobs = slices.DeleteFunc(slices.Clone(w.jobs), matches) // matches may read w.jobs
 }
 
 func (w *world) countJobs(matches func(*job) bool) (n int64) {
@@ -236,145 +213,62 @@ func (w *world) countJobs(matches func(*job) bool) (n int64) {
 	return n
 }
 
+// connections returns the running jobs of a POP at a worker, or those of all POPs if p is nil.
 func (w *world) connections(p *pop, b *worker) int64 {
 	return w.countJobs(func(j *job) bool { return j.worker == b && (p == nil || j.pop == p) })
 }
 
-func (w *world) works(p *pop, b *worker) bool {
-	r := p.rows[b.index]
-	return !r.at.IsZero() && r.failing == "" && w.reachesWorker(p, b)
-}
-
-func (w *world) listens(b *worker) bool { return b.runs && !w.now.Before(b.readyAt) }
-
-func (w *world) advanceJobs() {
-	for _, j := range w.jobs {
-		for i := 0; j.worker == nil && i < len(w.workers); i++ {
-			b := w.workers[(j.pop.index+i)%len(w.workers)]
-			if isFull := w.isPooled && w.connections(nil, b) > 0; w.works(j.pop, b) && w.listens(b) && !isFull {
-				j.worker, j.servedAt = b, w.now
-				j.pop.opened[b.index]++
-				w.served++
-			}
-		}
-		if j.worker == nil && w.now.Sub(j.arrived) > wake.DefaultWait {
-			w.fail("a job at POP %d has waited in vain; the rows are %v", j.pop.index, j.pop.rows)
-		}
-	}
-	w.dropJobs(func(j *job) bool { return j.worker != nil && w.now.Sub(j.servedAt) >= j.work })
-}
-
-func (w *world) startWorker(b *worker) {
-	if !b.runs {
-		b.runs, b.readyAt = true, w.now.Add(w.between(0, 6*time.Second))
-		w.starts++
-	}
-}
-
-func (w *world) advanceAgent(b *worker) {
-	agent, check := b.agent, wake.Closed
-	if agent == nil {
+// addMeshFault may begin a fault of a POP, which ends by itself. Several POPs can have one at once.
+func (w *world) addMeshFault() {
+	p := w.pops[w.random.IntN(3)]
+	if !p.isSound() {
 		return
 	}
-	if w.listens(b) {
-		check = wake.Passes
-	}
-	switch agent.Advance(check, w.now) {
-	case wake.RunStart:
-		w.startWorker(b)
-		agent.Ended(nil)
-		w.after(7*time.Second, func() { w.restartIfLoading(b, agent) })
-	case wake.RunStop:
-		w.after(w.between(0, 2*time.Second), func() {
-			if n := w.connections(nil, b); n > 0 {
-				w.fail("%s is stopped with %d running jobs", b.id, n)
-			}
-			b.runs = false
-			agent.Ended(nil)
-		})
-	}
-	w.writeRow(b)
-}
-
-// restartIfLoading is the supervisor of a worker that has crashed during its start. Without one, the agent would wait for a
-// whole queue timeout.
-func (w *world) restartIfLoading(b *worker, agent *wake.Sleeper) {
-	if agent == b.agent && agent.IsStarting() {
-		w.startWorker(b)
-		w.after(7*time.Second, func() { w.restartIfLoading(b, agent) })
+	long := func() time.Duration { return w.between(time.Second, 80*time.Second) }
+	switch {
+	case w.happens(90 * time.Second):
+		w.note("%s is killed", p.name)
+		w.kill(p, w.between(time.Second, 12*time.Second))
+	case w.happens(3 * time.Minute):
+		w.note("the machine of %s dies", p.name)
+		w.killMachine(p, long())
+	case w.happens(2 * time.Minute):
+		w.note("the machine of %s is cut off", p.name)
+		w.cut(p, &p.isMachineCut, long())
+	case w.happens(2 * time.Minute):
+		w.note("%s loses the other POPs", p.name)
+		w.cut(p, &p.isCut, long())
+	case w.happens(2 * time.Minute):
+		w.note("the disk of %s fills", p.name)
+		p.isDiskFull = true
+		w.after(long(), func() { w.endFault(p, &p.isDiskFull) })
+	case w.happens(3 * time.Minute):
+		w.note("%s leaves", p.name)
+		p.isLeaving = true
+	case w.happens(30 * time.Second):
+		w.note("%s is upgraded", p.name)
+		w.restart(p)
 	}
 }
 
-func (w *world) writeRow(b *worker) {
-	from := w.popOf(b)
-	if from == nil || !b.row.at.IsZero() && b.row.failing == b.agent.Failing() && from.rows[b.index] == b.row {
+// addWorkerFault may hit a worker or its agent.
+func (w *world) addWorkerFault() {
+	b := w.workers[w.random.IntN(len(w.workers))]
+	if b.agent == nil {
 		return
 	}
-	r := row{b.agent.Failing(), w.now}
-	b.row, from.rows[b.index] = r, r
-	for _, p := range w.pops {
-		w.after(from.lag+p.lag, func() { p.merge(from, b.index, r) })
+	// A new agent takes an open port for a sign of life, unless a stop command runs.
+	portMisleads := w.accepts(b) && (!w.isReady(b) || b.isEnding && b.stop == nil)
+	switch {
+	case w.happens(time.Minute) && !portMisleads && !w.kind.freezes && !(w.kind.stopsLate && b.agent.IsStopping()):
+		w.note("the agent of %s is killed", b.id)
+		w.replaceAgent(b, w.between(time.Second, 3*time.Second))
+	case w.happens(2*time.Minute) && b.agent.IsAwake() && !w.kind.freezes:
+		w.note("%s crashes", b.id)
+		w.dropJobs(func(j *job) bool { return j.worker == b })
+		w.end(b)
+	case w.happens(time.Minute) && w.kind.isQuick() && !b.agent.IsStopping():
+		w.note("an operator starts %s", b.id)
+		w.launch(b)
 	}
-}
-
-func (w *world) rowAt(p *pop, b *worker) *mesh.Backend {
-	r := p.rows[b.index]
-	backend := &mesh.Backend{ID: b.id, App: "app", Region: geo.Region(b.id), Healthy: true, Weight: 1,
-		Registration: &mesh.Registration{Failing: r.failing, Heartbeat: r.at}}
-	if w.isPooled {
-		backend.HardLimit = 1
-	}
-	return backend
-}
-
-// plan lets a POP decide by what it has heard so far.
-func (w *world) plan(p *pop) {
-	if p.isDead {
-		return
-	}
-	isReported := func(j *job, since time.Time) bool {
-		return j.pop == p || p.reaches(j.pop) && w.now.Sub(since) > p.lag+j.pop.lag
-	}
-	app, requests := wake.App{Wait: wake.DefaultWait, IsPooled: w.isPooled}, map[string]wake.Request{}
-	if n := w.countJobs(func(j *job) bool { return j.worker == nil && isReported(j, j.arrived) }); n > 0 {
-		app.Demands = []wake.Demand{{App: "app", Clients: n}}
-	}
-	for _, b := range w.workers {
-		reported := w.countJobs(func(j *job) bool { return j.worker == b && isReported(j, j.servedAt) })
-		app.Backends = append(app.Backends, wake.Backend{Backend: w.rowAt(p, b), Works: w.works(p, b), Connections: reported})
-		if b.agent != nil && b.agent.Question() != "" && w.popOf(b) == p {
-			requests[b.id] = wake.Request{Question: b.agent.Question(), IdleTime: idleTime}
-		}
-	}
-	steps, survey := p.planner.Plan(app, requests, w.now)
-	for _, b := range w.workers {
-		if steps[b.id] != "" && !w.happens(10*tick) { // some are lost
-			b.agent.Told(steps[b.id], app.Wait)
-		}
-		if slices.Contains(survey, b.id) {
-			w.survey(p, b)
-		}
-	}
-}
-
-// survey asks each POP that p does not list as failed, at the time when the question arrives there.
-func (w *world) survey(p *pop, b *worker) {
-	planner, began, isComplete := p.planner, w.now, true
-	usageAt := func(at *pop) wake.Usage {
-		return wake.UsageOf(w.rowAt(at, b), at.opened[b.index], w.connections(at, b))
-	}
-	sum, longest := usageAt(p), time.Duration(0)
-	for _, other := range w.pops {
-		isFailed := !p.reaches(other) && w.now.Sub(p.silentSince) > detectTime && w.now.Sub(other.silentSince) > detectTime
-		if other == p || isFailed {
-			continue
-		}
-		longest = max(longest, p.lag+other.lag)
-		w.after(p.lag+other.lag, func() { sum, isComplete = sum.Plus(usageAt(other)), isComplete && p.reaches(other) })
-	}
-	w.after(2*longest+tick, func() {
-		if isComplete {
-			planner.Surveyed(b.id, sum, began)
-		}
-	})
 }

@@ -37,7 +37,7 @@ func emptyTable(est *estimate) *Table {
 func (t *Table) next(snap *mesh.Snapshot, stale map[string]bool, tuning Tuning, measured map[geo.Region]time.Duration) *Table {
 	next := new(*t)
 	next.Snapshot, next.tuning, next.measured, next.vacated = snap, tuning, measured, maps.Clone(t.vacated)
-	next.sleepers = snap.Backends.Where(mesh.Wakeable)
+	next.sleepers = snap.Backends.Where(mesh.Awaited)
 	next.keepsNear = tuning.KeepsNear && snap.Self.Position.Known()
 	next.order = nil
 	if !tuning.ByDistance {

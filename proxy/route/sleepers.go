@@ -16,11 +16,14 @@ import (
 const (
 	demandTopic    = "wake" // of the notes with a wake.Demand
 	maxDemandNotes = 256    // in a report
+
+	stateTopic     = "sleep"     // of the notes with a wake.State; their App is the ID of the backend
+	lacksRowsTopic = "lacksrows" // its one note asks for all states
 )
 
-// hasSleeper reports whether an app has a sleeping backend that only allows.
+// hasSleeper reports whether an app has a backend that only allows, and that an agent can start.
 func (t *Table) hasSleeper(app string, only Only) bool {
-	return t.sleepers.HasApp(app) && mesh.Any(t.sleepers.OfApp(app), only.allows)
+	return t.sleepers.HasApp(app) && mesh.Any(t.sleepers.OfApp(app), func(b *mesh.Backend) bool { return b.MayWake() && only.allows(b) })
 }
 
 // Sleepers describes the sleeping backends that may serve a client.
@@ -77,7 +80,8 @@ func (r *Router) IsAllAsleep(service string) bool {
 		apps = slices.DeleteFunc(slices.Clone(sp.apps), func(app string) bool { return !sp.hasShare(app) })
 	}
 	isAwake := func(app string) bool { return t.app(app) != nil }
-	return slices.ContainsFunc(apps, t.sleepers.HasApp) && !slices.ContainsFunc(apps, isAwake)
+	mayWake := func(app string) bool { return t.hasSleeper(app, Only{}) }
+	return slices.ContainsFunc(apps, mayWake) && !slices.ContainsFunc(apps, isAwake)
 }
 
 // countFarClient counts a client without affinity for Slot.FarClients, while some backend sleeps.
@@ -163,7 +167,7 @@ func (w *Waiters) All(now time.Time) []wake.Demand {
 	return sum.Demands()
 }
 
-// Arrivals receives a value when All may have more clients. It is for one receiver.
+// Arrivals receives a value when All may have more clients, or PeerSleepers a new state. It is for one receiver.
 func (w *Waiters) Arrivals() <-chan struct{} { return w.arrivals }
 
 // isActive reports whether the next report may differ from the last.
@@ -183,4 +187,45 @@ func (r *reports) noteDemands() (isUrgent bool) {
 	r.SetNotes(demandTopic, notes)
 	clients := wake.CountClients(demands)
 	return clients > w.reported.Swap(clients) || clients == 0
+}
+
+// ReportSleepers replaces the states in this POP's reports, and sends a change at once. lacksRows asks the other POPs
+// for all their states.
+func (r *reports) ReportSleepers(states []wake.State, lacksRows bool) {
+	var notes, request []Note
+	for _, s := range states {
+		if len(s.ID) <= maxNoteApp {
+			notes = append(notes, Note{s.ID, s.Text()})
+		}
+	}
+	if lacksRows {
+		request = []Note{{}}
+	}
+	if before := r.notes.get(); slices.Equal(before[stateTopic], notes) && slices.Equal(before[lacksRowsTopic], request) {
+		return
+	}
+	r.SetNotes(stateTopic, notes)
+	r.SetNotes(lacksRowsTopic, request)
+	r.hasNewStates.Store(true)
+	r.estimate.wakeReporter()
+}
+
+// PeerSleepers returns what the other POPs report about backends that can sleep.
+func (e *estimate) PeerSleepers(now time.Time) (peers wake.Peers) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.expirePeersLocked(now)
+	peers.Heard = make(map[string]bool, len(e.peers))
+	for name, p := range e.peers {
+		if p.expired {
+			continue
+		}
+		peers.Heard[name], peers.LacksRows = true, peers.LacksRows || p.notes[lacksRowsTopic] != nil
+		for _, n := range p.notes[stateTopic] {
+			if s, isValid := wake.ParseState(name, n.App, n.Text); isValid {
+				peers.States = append(peers.States, s)
+			}
+		}
+	}
+	return peers
 }

@@ -108,6 +108,8 @@ func (a *Admin) exclusionReason(exclusion route.Exclusion, b *mesh.Backend, now 
 		return ""
 	case exclusion == route.Asleep, exclusion == route.Starting:
 		return b.StartFailure()
+	case exclusion == route.Failing && b.LacksAgent():
+		return mesh.NoAgent + ", which last used POP " + b.Registration.POP
 	case exclusion == route.Failing && b.Registration != nil:
 		return "its agent reports: " + b.Registration.Failing
 	case exclusion == route.Expired && b.Registration != nil:

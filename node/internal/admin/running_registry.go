@@ -74,11 +74,15 @@ func (r *Running) CheckSettings(_ context.Context, id, app string, kind mesh.Che
 	if !ok || b.App != app {
 		b = &mesh.Backend{App: app}
 		if s, ok := snap.BackendService(app); ok {
-			b.ProxyOut = s.ProxyOut
+			b.ProxyOut, b.Check, b.Checks = s.ProxyOut, s.Check, s.Checks
 		}
 	}
 	t := monitor.Target(snap, b, mesh.Check{Kind: kind})
-	return api.CheckSettings{Host: t.Check.Host, Names: t.Names, ProxyProtocol: t.Proxy.String(), H2C: t.H2C, HTTPS: t.HTTPS}, nil
+	settings := api.CheckSettings{Host: t.Check.Host, Names: t.Names, ProxyProtocol: t.Proxy.String(), H2C: t.H2C, HTTPS: t.HTTPS}
+	if b.Check != nil && b.Check.IsHTTP() && b.Checks != mesh.ChecksPrimary { // a healthy standby fails that check
+		settings.HTTPCheck = b.Check.String()
+	}
+	return settings, nil
 }
 
 // confirm ends the hold of a backend if its agent says that it is up at the address in its row, also if that cannot

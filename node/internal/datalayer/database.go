@@ -40,6 +40,15 @@ func (d *Database) Replication() *replication.Replication { return d.Current().R
 // Registry returns the registry of backends, or nil if the database is read-only or there is no daemon.
 func (d *Database) Registry() *registry.Registry { return d.Current().Registry }
 
+// CannotStore reports whether the writes of other POPs fail to be stored, for example because the disk is full.
+func (d *Database) CannotStore() bool {
+	r := d.Replication()
+	return r != nil && r.StoreProblem() != ""
+}
+
+// Republish makes a new snapshot soon, also of the same rows.
+func (d *Database) Republish() { d.Loader().Signal() }
+
 // Write runs fn in a transaction. It returns when the changes are in the routing snapshot,
 // so that they are in effect when the caller gets the answer.
 func (d *Database) Write(ctx context.Context, fn func(tx *sqlite.Tx) error) error {

@@ -38,19 +38,23 @@ func (r *Registry) Heartbeat(ctx context.Context, id string, request api.Heartbe
 	}
 	r.cfg.Counts.Heartbeats.Add(1)
 	now := r.replication.Now()
-	if last := b.Registration.Heartbeat; !last.Before(now) && !expiry.InFuture(last, now) {
+	if last := b.Registration.StateTime(); !last.Before(now) && !expiry.InFuture(last, now) {
 		now = last.Add(time.Millisecond) // the POP that received the previous one has a faster clock
+	}
+	isOwnAgent, stored := request.Addr == "" || request.Addr == b.Addr.String(), b.Registration.Row().Failing
+	if isOwnAgent {
+		r.cfg.Sleepers.Heartbeat(b, request.Failing, now)
 	}
 	r.mu.Lock()
 	answer := api.Heartbeat{Failing: request.Failing, TTL: int64(r.cfg.TTL() / time.Second)}
-	if request.Addr != "" && request.Addr != b.Addr.String() {
+	if !isOwnAgent {
 		r.clashes[id], answer.Addr = clash{request.Addr, time.Now()}, b.Addr.String()
 	}
 	previous, known := r.heartbeats[id]
 	if !known {
-		previous.failing = b.Registration.Failing
+		previous.failing = stored
 	}
-	r.heartbeats[id] = heartbeat{at: now, failing: request.Failing, unwritten: true, isNews: request.Failing != b.Registration.Failing}
+	r.heartbeats[id] = heartbeat{at: now, failing: request.Failing, unwritten: true, isNews: request.Failing != stored}
 	problem := r.replicationProblemLocked(b.Registration.TTL)
 	r.mu.Unlock()
 	if b.Expired && r.loader.Unexpire(id) {
@@ -60,7 +64,7 @@ func (r *Registry) Heartbeat(ctx context.Context, id string, request api.Heartbe
 		return api.Heartbeat{}, fmt.Errorf("%w: heartbeat received, but it cannot be replicated (%s); send it to another POP", api.ErrUnavailable, problem)
 	}
 	// This also repeats a change that could not be written before.
-	if b.Expired || request.Failing != previous.failing || request.Failing != b.Registration.Failing {
+	if b.Expired || request.Failing != previous.failing || request.Failing != stored {
 		if err := r.writeHeartbeats(ctx, id); err != nil {
 			return api.Heartbeat{}, err
 		}

@@ -33,7 +33,7 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 		return &mesh.FieldError{Field: "id", Message: "is missing; give the backend's ID"}
 	}
 	id := *set.ID
-	now := heartbeat{at: r.replication.Now(), failing: set.Failing}
+	now, known := heartbeat{at: r.replication.Now(), failing: set.Failing}, r.registeredAlready(set)
 	err = r.cfg.Write(byPOP(ctx), func(tx *sqlite.Tx) error {
 		row, exists, err := tx.Get(sqlite.Backends, id)
 		if err != nil {
@@ -96,9 +96,12 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 		}
 		return tx.Put(sqlite.Registrations, id, registration)
 	})
-	if errors.Is(err, api.ErrUnavailable) && r.isRepeated(set) { // a restarted agent sends no heartbeat until it has registered
+	if errors.Is(err, api.ErrUnavailable) && known != nil { // a restarted agent sends no heartbeat until it has registered
 		now.unwritten, now.isNews = true, true
 		r.recordHeartbeat(id, now)
+	}
+	if isHeard := err == nil || now.unwritten; isHeard && known != nil {
+		r.cfg.Sleepers.Heartbeat(known, set.Failing, now.at)
 	}
 	if err != nil {
 		return err
@@ -122,10 +125,13 @@ func (r *Registry) checkAddress(set api.Registration, agent agentHost, addr neti
 	return refusal, false
 }
 
-// isRepeated reports whether the backend is already registered at this address.
-func (r *Registry) isRepeated(set api.Registration) bool {
+// registeredAlready returns the backend if it is already registered at this address, and otherwise nil.
+func (r *Registry) registeredAlready(set api.Registration) *mesh.Backend {
 	b, ok := r.router.Snapshot().Backend(*set.ID)
-	return ok && b.Registration != nil && set.Addr != nil && *set.Addr == b.Addr.String()
+	if !ok || b.Registration == nil || set.Addr == nil || *set.Addr != b.Addr.String() {
+		return nil
+	}
+	return b
 }
 
 // recordHeartbeat keeps a heartbeat in memory, unless there is a later one.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/gossip/poplist"
 	"github.com/edgeproxy/edgeproxy/gossip/questions"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/wake"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
@@ -77,4 +78,28 @@ func (s surveyor) sum(ctx context.Context, pops *poplist.List, ids []string) []w
 		}
 	}
 	return sums
+}
+
+// unasked returns the names of the silent POPs if they are half of the mesh, and otherwise nil. A POP that has stopped
+// cleanly has no clients, so it does not count.
+func unasked(pops *poplist.List) []string {
+	if len(pops.Alive) == len(pops.Peers)+len(pops.Missing) {
+		return nil
+	}
+	silent := slices.DeleteFunc(pops.Names(), func(name string) bool { return pops.IsAlive(name) || slices.Contains(pops.Stopped, name) })
+	if !wake.MissesHalf(len(pops.Alive), len(silent)) {
+		return nil
+	}
+	return silent
+}
+
+// cutOffTest returns a function that reports whether one of the silent POPs can connect to a backend.
+func cutOffTest(pops *poplist.List, silent []string) func(*mesh.Backend) bool {
+	return func(b *mesh.Backend) bool {
+		return slices.ContainsFunc(silent, func(name string) bool {
+			p, isKnown := pops.Get(name)
+			mayBeInRegion := !isKnown && mesh.ReachIsRegion(b.At)
+			return mayBeInRegion || mesh.Reaches(b.At, name, p.Region)
+		})
+	}
 }

@@ -137,13 +137,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	defer a.pops.close()
 	changed := make(<-chan struct{}) // without a checker nothing is sent
 	if a.checker != nil {
-		checkCtx, stopChecks := context.WithCancel(context.WithoutCancel(ctx)) // a stop that is under way needs them
-		checksEnded := make(chan struct{})
-		go func() {
-			defer close(checksEnded)
-			_ = a.checker.Run(checkCtx) // returns nil when the context ends
-		}()
-		defer func() { stopChecks(); <-checksEnded }()
+		defer runChecks(ctx, a.checker)()
 		changed = a.checker.Changed()
 	}
 	if a.sleeper != nil {
@@ -169,6 +163,9 @@ func (a *Agent) keepRegistered(ctx context.Context, changed <-chan struct{}) err
 		}
 		if err != nil && !a.everRegistered && isPermanent(err) {
 			return rejection{a.id, err}
+		}
+		if err == nil {
+			a.updateReadiness(ctx) // after the report, for which clients may wait
 		}
 		delay := a.heartbeatInterval()
 		if a.sendsRequests() && !a.healthState().Up && !a.isAsleep() {

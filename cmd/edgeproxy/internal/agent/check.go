@@ -3,10 +3,9 @@ package agent
 import (
 	"cmp"
 	"context"
-	"errors"
 	"net/netip"
 	"strings"
-	"syscall"
+	"sync"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -31,7 +30,7 @@ func (a *Agent) updateCheck(ctx context.Context) {
 	}
 	target := checker.Target{ID: a.id, Addr: cmp.Or(a.cfg.CheckAt, a.addr), Check: a.cfg.Check}
 	if a.sendsRequests() {
-		s, err := a.settings(ctx)
+		s, err := a.settings(ctx, a.cfg.Check.Kind)
 		if err != nil && a.target.ID != "" {
 			return // the last settings stay
 		}
@@ -43,14 +42,14 @@ func (a *Agent) updateCheck(ctx context.Context) {
 	a.target = target
 	a.checker.Assign([]checker.Target{target})
 	a.checker.Hurry([]string{a.id})
-	a.waitForFirstCheck(ctx)
+	waitForFirstCheck(ctx, a.checker, target)
 }
 
-// settings asks the POP in use for the settings of the check. Before the first check it tries the other POPs too.
-func (a *Agent) settings(ctx context.Context) (s api.CheckSettings, err error) {
+// settings asks the POP in use for the settings of a check. Before the first check it tries the other POPs too.
+func (a *Agent) settings(ctx context.Context, kind mesh.CheckKind) (s api.CheckSettings, err error) {
 	for i := range a.pops.clients {
 		ctx, cancel := context.WithTimeout(ctx, min(a.requestTimeout(), settingsInterval))
-		s, err = a.pops.clients[(a.pops.current+i)%len(a.pops.clients)].CheckSettings(ctx, a.id, *cmp.Or(a.cfg.Backend.App, new("")), a.cfg.Check.Kind)
+		s, err = a.pops.clients[(a.pops.current+i)%len(a.pops.clients)].CheckSettings(ctx, a.id, *cmp.Or(a.cfg.Backend.App, new("")), kind)
 		if cancel(); err == nil || a.target.ID != "" {
 			break
 		}
@@ -69,14 +68,25 @@ func (a *Agent) addSettings(t *checker.Target, s api.CheckSettings) {
 	}
 }
 
+// runChecks runs a checker until stop is called. It outlasts ctx, because a stop that is under way needs the checks.
+func runChecks(ctx context.Context, c *checker.Checker) (stop func()) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	var running sync.WaitGroup
+	running.Go(func() { _ = c.Run(ctx) }) // it returns nil when the context ends
+	return func() {
+		cancel()
+		running.Wait()
+	}
+}
+
 // waitForFirstCheck waits until the backend's health is known, so that a failed backend is not
 // registered as healthy. It gives up soon after the timeout of one check.
-func (a *Agent) waitForFirstCheck(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, a.cfg.Check.Timeout+2*time.Second)
+func waitForFirstCheck(ctx context.Context, c *checker.Checker, t checker.Target) {
+	ctx, cancel := context.WithTimeout(ctx, t.Check.Timeout+2*time.Second)
 	defer cancel()
-	for !a.healthState().Known {
+	for !c.State(t.ID).Known {
 		select {
-		case <-a.checker.Changed():
+		case <-c.Changed():
 		case <-ctx.Done():
 			return
 		}
@@ -93,7 +103,7 @@ func (a *Agent) failureReason() string {
 	switch s := a.healthState(); {
 	case !s.Known:
 		return "no health check result yet"
-	case !s.Up && a.sleeper != nil && errors.Is(a.checker.LastFailure(a.id), syscall.ECONNREFUSED):
+	case !s.Up && a.sleeper != nil && a.sleeper.lastFailure().IsDown():
 		return mesh.Asleep // the sleeper is about to find that too
 	case !s.Up:
 		return "the health check fails: " + s.Why

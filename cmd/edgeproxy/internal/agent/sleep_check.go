@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/health/checker"
+	"github.com/edgeproxy/edgeproxy/internal/sys"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/wake"
 )
@@ -38,25 +39,40 @@ func (s *sleeper) check() wake.Check {
 	if s.state.IsStopping() || s.state.IsStarting() && !s.isStillClosed() {
 		a.checker.Hurry([]string{a.id})
 	}
-	state, err := a.healthState(), a.checker.LastFailure(a.id)
-	if !state.Up {
-		s.probe = probe{}
+	state := a.healthState()
+	if !state.Up || s.state.IsAwake() {
+		s.readiness.pause()
 	}
 	switch {
-	case state.Up && s.mayBeHollow(state.Since):
-		return wake.Closed
-	case state.Up:
+	case !state.Up:
+		s.probe = probe{}
+		return s.lastFailure()
+	case s.state.IsAwake():
 		return wake.Passes
+	case s.mayBeHollow(state.Since):
+		return wake.Closed
+	}
+	return s.readiness.check(s.state.IsStarting() || s.state.IsStopping())
+}
+
+// lastFailure returns how the agent's health check has failed. It is safe for concurrent use.
+func (s *sleeper) lastFailure() wake.Check {
+	a := s.agent
+	switch err := a.checker.LastFailure(a.id); {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return wake.Closed
-	case !state.Known, errors.Is(err, checker.ErrTimeout), errors.Is(err, syscall.EHOSTUNREACH):
+	case sys.IsExhausted(err): // the fault is the agent's
+		return wake.Silent
+	case checker.IsConnectError(err) && !a.checkedAddr().Addr().IsLoopback(): // at a loopback address, the backlog is full
+		return wake.Unreachable
+	case err == nil, errors.Is(err, checker.ErrTimeout):
 		return wake.Silent
 	}
 	return wake.Fails
 }
 
 // hasStartEnded reports whether the start command has ended, and the agent waits for its effect.
-func (s *sleeper) hasStartEnded() bool { return s.state.IsStarting() && s.awaited == nil }
+func (s *sleeper) hasStartEnded() bool { return s.state.IsStarting() && s.awaitedStart == nil }
 
 // isStillClosed reports whether a check would be in vain. Checks keep a distance, so one that comes too early delays the next.
 func (s *sleeper) isStillClosed() bool {
@@ -73,10 +89,10 @@ func (s *sleeper) isStillClosed() bool {
 // mayBeHollow reports whether a backend that has passed its check since a time may not be up yet.
 func (s *sleeper) mayBeHollow(since time.Time) bool {
 	isPlainTCP := s.agent.cfg.Check.Kind == mesh.CheckTCP && !s.agent.sendsRequests()
-	if !isPlainTCP || s.probe.isSolid || s.state.IsAwake() || s.state.IsStopping() {
+	if !isPlainTCP || s.probe.isSolid || s.state.IsStopping() {
 		return false
 	}
-	if s.awaited != nil && time.Since(since) < commandPatience {
+	if s.state.IsStarting() && !s.hasStartEnded() && time.Since(since) < commandPatience {
 		return true
 	}
 	s.probe.wasEarly = s.probe.wasEarly || !s.hasStartEnded()
@@ -106,8 +122,12 @@ func (s *sleeper) dial() (net.Conn, error) {
 
 // describeCheck returns why the check still fails after the start command, or "".
 func (s *sleeper) describeCheck() string {
-	if state := s.agent.healthState(); !state.Up && s.hasStartEnded() && s.start.err == nil {
-		return "the check of " + s.agent.checkedAddr().String() + " fails: " + state.Why
+	why := s.readiness.whyNot()
+	if state := s.agent.healthState(); !state.Up {
+		why = state.Why
 	}
-	return ""
+	if why == "" || !s.hasStartEnded() || s.start.err != nil {
+		return ""
+	}
+	return "the check of " + s.agent.checkedAddr().String() + " fails: " + why
 }

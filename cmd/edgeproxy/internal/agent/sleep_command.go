@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -10,16 +11,21 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/mesh/wake"
 )
 
 const (
 	maxOutput  = 1 << 10                // bytes of a command's last output that the agent keeps
 	outputTime = 100 * time.Millisecond // for the last output of a command that has failed
+
+	// exitNotNow is the exit code by which a stop command keeps its backend awake. It is EX_TEMPFAIL of sysexits.h.
+	exitNotNow = 75
 )
 
-// command is a start or stop command that the agent has run. The methods done and kill accept nil.
+// command is a start or stop command that the agent has run. The methods done, kill and lastOutput accept nil.
 type command struct {
-	group int           // the ID of its process group; 0 if it could not be run
+	group int           // the ID of its process group; 0 if this agent has not run it
 	ended chan struct{} // closed when its shell has ended
 	err   error         // valid after that
 
@@ -28,9 +34,15 @@ type command struct {
 }
 
 // runCommand starts a shell command. It has its own process group, so a signal to the agent does not end the backend.
-func runCommand(text string) *command {
+// If lock is not nil, runCommand takes it over, and it stays open until the command has ended.
+func runCommand(text string, lock *os.File) *command {
 	c := &command{ended: make(chan struct{})}
 	cmd := shell(text)
+	if lock != nil { // a further shell holds it, or a child that the command leaves behind would keep it
+		defer lock.Close()
+		cmd = shell(`/bin/sh -c "$0" 3>&-; exit`)
+		cmd.Args, cmd.ExtraFiles = append(cmd.Args, text), []*os.File{lock}
+	}
 	drained, err := c.startWithOutput(cmd)
 	if err != nil {
 		c.err = fmt.Errorf("cannot run the command: %w", err)
@@ -101,6 +113,9 @@ func (c *command) Write(p []byte) (int, error) {
 }
 
 func (c *command) lastOutput() string {
+	if c == nil {
+		return ""
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return string(c.output)
@@ -114,22 +129,17 @@ func (c *command) done() <-chan struct{} {
 	return c.ended
 }
 
-// result describes how the command has ended.
-func (c *command) result() string {
-	select {
-	case <-c.ended:
-	default:
-		return "it still runs"
+// stopResult returns the error of a stop command that has ended.
+func (c *command) stopResult() error {
+	if exit, ok := errors.AsType[*exec.ExitError](c.err); ok && exit.ExitCode() == exitNotNow {
+		return wake.ErrNotNow
 	}
-	if c.err == nil {
-		return "exit status 0"
-	}
-	return c.err.Error()
+	return c.err
 }
 
 // kill ends the command with its children, unless its shell has ended.
 func (c *command) kill() {
-	if c == nil {
+	if c == nil || c.group == 0 {
 		return
 	}
 	select {

@@ -11,7 +11,7 @@ import (
 
 func TestCommandKeepsTheEndOfItsOutput(t *testing.T) {
 	t.Setenv("EDGEPROXY_API_TOKEN", "secret")
-	c := runCommand(`printf '%2000s' ''; echo "token=$EDGEPROXY_API_TOKEN." >&2; exit 3`)
+	c := runCommand(`printf '%2000s' ''; echo "token=$EDGEPROXY_API_TOKEN." >&2; exit 3`, nil)
 	<-c.done()
 	eventually(t, "the output", func() bool { return strings.HasSuffix(c.lastOutput(), "token=.\n") })
 	if c.err == nil || c.err.Error() != "exit status 3" || len(c.lastOutput()) != maxOutput {
@@ -21,7 +21,7 @@ func TestCommandKeepsTheEndOfItsOutput(t *testing.T) {
 
 func TestKillEndsTheChildrenOfACommandThatHangs(t *testing.T) {
 	pipe := filepath.Join(t.TempDir(), "pipe")
-	c := runCommand("mkfifo " + pipe + "; sleep 600 >" + pipe + " & wait")
+	c := runCommand("mkfifo " + pipe + "; sleep 600 >" + pipe + " & wait", newStopLock(pipe, "").take())
 	eventually(t, "the pipe", func() bool { _, err := os.Stat(pipe); return err == nil })
 	child, err := os.Open(pipe) // returns when the child has opened it
 	if err != nil {

@@ -21,7 +21,7 @@ func TestPollerReturnsToThePreferredPOPOnlyWithTheHeartbeats(t *testing.T) {
 	defer p.close()
 	p.pops.failedAt[0] = time.Now().Add(-2 * retryPreferredAfter)
 	a.popInUse.Store(1)
-	p.follow(t.Context(), wake.MustStart)
+	p.follow(t.Context(), wake.MustStart, "")
 	const question = "POST /api/v1/sleep/a"
 	eventually(t, "two questions", func() bool { return second.count(question) > 1 })
 	if n := preferred.count(question); n > 0 {

@@ -144,6 +144,8 @@ func (c *Connections) check(ctx context.Context, b *mesh.Backend) error {
 	switch {
 	case b.Sleeps():
 		return nil
+	case b.LacksAgent():
+		return errors.New(mesh.NoAgent)
 	case b.StartFailure() != "":
 		return errors.New(b.StartFailure())
 	}
