@@ -85,6 +85,7 @@ var groups = map[string][]event{
 		{"link cut", cutLinks},
 		{"wrong row", writeWrongRows},
 		{"restart with a full disk", restartWithFullDisk},
+		{"sleeping backend with a full disk", wakeWithFullDisk},
 	},
 	"scanners": {
 		{"scanners", scanHealthyMesh},

@@ -13,16 +13,10 @@ import (
 
 // upgradeWithSleeper is upgradeEach while a backend falls asleep again and again, and a visitor at the next POP wakes it.
 func upgradeWithSleeper(d *deployment) {
-	worker := harness.NewSleeper(d.t, "queue-1", d.network.HostAddr())
-	d.beginChange(onlyWebsite, "sleeper")
-	d.run("route", "set", "website", "/queue", "--to", "queue")
-	worker.RunAgent(d.t, d.pops[0].POP, "queue")
-	d.waitForAll(func(p *pop) error { return p.CheckState(worker.ID, "asleep") })
-	d.end()
-
+	worker := addSleeper(d)
 	var clients []*http.Client
 	for _, p := range d.pops {
-		clients = append(clients, &http.Client{Transport: d.newHTTPClients(p, serviceNamed("website"))[0].transport, Timeout: harness.StartupTimeout})
+		clients = append(clients, d.newPatientClient(p))
 	}
 	ctx, stop := context.WithCancel(d.t.Context())
 	var visitor sync.WaitGroup
@@ -45,4 +39,36 @@ func upgradeWithSleeper(d *deployment) {
 	if worker.Starts() == 0 {
 		d.t.Error("the backend has never started")
 	}
+}
+
+// wakeWithFullDisk lets a visitor of a POP that cannot write start a backend, which must sleep again. That POP has the
+// small disk of restartWithFullDisk.
+func wakeWithFullDisk(d *deployment) {
+	worker, full := addSleeper(d), d.pops[1]
+	full.SetDiskFull(d.t, true)
+	for range 2 {
+		if err := visitQueue(d.newPatientClient(full)); err != nil {
+			d.t.Errorf("a request for a sleeping backend at a POP with a full disk: %v", err)
+		}
+		harness.Eventually(d.t, harness.WaitTimeout, worker.CheckStopped)
+	}
+	full.SetDiskFull(d.t, false)
+	full.WaitFor(d.t, full.CheckReady)
+	d.watch()
+}
+
+// addSleeper gives the website's path /queue a backend that sleeps.
+func addSleeper(d *deployment) *harness.Sleeper {
+	worker := harness.NewSleeper(d.t, "queue-1", d.network.HostAddr())
+	d.beginChange(onlyWebsite, "sleeper")
+	d.run("route", "set", "website", "/queue", "--to", "queue")
+	worker.RunAgent(d.t, d.pops[0].POP, "queue")
+	d.waitForAll(func(p *pop) error { return p.CheckState(worker.ID, "asleep") })
+	d.end()
+	return worker
+}
+
+// newPatientClient returns a visitor of the website who waits for a start.
+func (d *deployment) newPatientClient(p *pop) *http.Client {
+	return &http.Client{Transport: d.newHTTPClients(p, serviceNamed("website"))[0].transport, Timeout: harness.StartupTimeout}
 }

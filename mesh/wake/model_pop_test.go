@@ -128,6 +128,11 @@ func (w *world) killMachine(p *pop, outage time.Duration) {
 	if p.index < len(w.workers) {
 		b := w.workers[p.index]
 		w.dropJobs(func(j *job) bool { return j.worker == b })
+		for _, j := range w.jobs {
+			if w.kind.opensEarly && b.start != nil {
+				j.arrived = w.now // no queue timeout has room for two such starts
+			}
+		}
 		w.end(b)
 		b.isFrozen, b.start, b.stop = false, nil, nil
 		w.replaceAgent(b, outage+time.Second)

@@ -257,13 +257,15 @@ func (w *world) addWorkerFault() {
 	if b.agent == nil {
 		return
 	}
-	// A new agent takes an open port for a sign of life, unless a stop command runs.
-	portMisleads := w.accepts(b) && (!w.isReady(b) || b.isEnding && b.stop == nil)
+	// Only the agent knows that the port of these kinds can be open while they cannot serve. A new agent does not,
+	// and neither does a POP that cannot hear it.
+	isMisleadingNow := w.kind.freezes || w.kind.opensEarly && b.start != nil || w.kind.stopsLate && b.isEnding
+	misleadsAfterCrash := w.kind.freezes || w.kind.opensEarly && w.pops[b.index].isAlone()
 	switch {
-	case w.happens(time.Minute) && !portMisleads && !w.kind.freezes && !(w.kind.stopsLate && b.agent.IsStopping()):
+	case w.happens(time.Minute) && !isMisleadingNow:
 		w.note("the agent of %s is killed", b.id)
 		w.replaceAgent(b, w.between(time.Second, 3*time.Second))
-	case w.happens(2*time.Minute) && b.agent.IsAwake() && !w.kind.freezes:
+	case w.happens(2*time.Minute) && b.agent.IsAwake() && !misleadsAfterCrash:
 		w.note("%s crashes", b.id)
 		w.dropJobs(func(j *job) bool { return j.worker == b })
 		w.end(b)

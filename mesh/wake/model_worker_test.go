@@ -2,6 +2,7 @@ package wake_test
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh/wake"
@@ -35,8 +36,8 @@ type worker struct {
 	id    string
 	index int
 
-	runs, isFrozen, isEnding bool
-	readyAt, usedAt, endedAt time.Time
+	runs, isFrozen, isEnding             bool
+	launchedAt, readyAt, usedAt, endedAt time.Time
 
 	agent       *wake.Sleeper // nil while it is dead
 	start, stop *command      // nil unless it runs
@@ -61,7 +62,8 @@ func (w *world) isReady(b *worker) bool { return b.runs && !w.now.Before(b.ready
 // accepts reports whether a worker's port is open.
 func (w *world) accepts(b *worker) bool {
 	hasClosedPort := b.isEnding && w.kind.stopsLong
-	return b.isFrozen || b.runs && w.kind.opensEarly || w.isReady(b) && !hasClosedPort
+	isOpenEarly := b.runs && w.kind.opensEarly && w.now.Sub(b.launchedAt) > time.Second
+	return b.isFrozen || isOpenEarly || w.isReady(b) && !hasClosedPort
 }
 
 func (w *world) check(b *worker) wake.Check {
@@ -85,7 +87,8 @@ func (w *world) launch(b *worker) {
 	} else if w.kind.opensEarly {
 		loadTime = w.between(15*time.Second, 35*time.Second)
 	}
-	b.runs, b.isFrozen, b.readyAt, b.usedAt = true, false, w.now.Add(loadTime), w.now.Add(loadTime)
+	b.runs, b.isFrozen = true, false
+	b.launchedAt, b.readyAt, b.usedAt = w.now, w.now.Add(loadTime), w.now.Add(loadTime)
 	w.starts++
 }
 
@@ -221,14 +224,13 @@ func (w *world) couldUse(p *pop, b *worker) bool {
 // talkToPOPs sends the agent's heartbeats, and returns its open question at each POP.
 func (w *world) talkToPOPs(b *worker) (questions [3]wake.Question) {
 	pops := w.popsOf(b)
-	for len(pops) > 0 && !w.sendHeartbeat(b, pops[0]) && len(pops) > 1 {
-		pops = pops[1:]
-	}
 	if len(pops) == 0 {
 		return questions
 	}
-	questions[pops[0].index] = b.agent.Question()
-	if others := pops[1:]; len(others) > 0 && w.isCutOff(pops[0]) {
+	inUse := max(slices.IndexFunc(pops, func(p *pop) bool { return w.sendHeartbeat(b, p) }), 0)
+	questions[pops[inUse].index] = b.agent.Question()
+	isCutOff := w.isCutOff(pops[inUse])
+	if others := slices.Delete(pops, inUse, inUse+1); len(others) > 0 && isCutOff {
 		other := others[0]
 		if w.isCutOff(other) {
 			other = others[int(w.now.Unix()/2)%len(others)]

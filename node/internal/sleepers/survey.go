@@ -99,7 +99,7 @@ func cutOffTest(pops *poplist.List, silent []string) func(*mesh.Backend) bool {
 		return slices.ContainsFunc(silent, func(name string) bool {
 			p, isKnown := pops.Get(name)
 			mayBeInRegion := !isKnown && mesh.ReachIsRegion(b.At)
-			return mayBeInRegion || mesh.Reaches(b.At, name, p.Region)
+			return b.At == "" || mayBeInRegion || mesh.Reaches(b.At, name, p.Region)
 		})
 	}
 }

@@ -2,6 +2,7 @@ package sleepers
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -30,6 +31,10 @@ func newTestPOP(name string) *testPOP {
 }
 
 func (p *testPOP) POPs() *poplist.List { return &p.list }
+
+func (p *testPOP) CannotStore() bool { return false }
+
+func (p *testPOP) Republish() {}
 
 func (p *testPOP) Send(_, key string, body []byte) {
 	if p.peer != nil {
@@ -61,5 +66,32 @@ func TestSurveyNeedsEveryLivePOP(t *testing.T) {
 				t.Errorf("%s: %+v, complete is %v; want %d connections", name, sum, isComplete, c.connections)
 			}
 		})
+	}
+}
+
+func TestCutOff(t *testing.T) {
+	alive := func(name string) poplist.POP { return poplist.POP{Name: name, Region: "eu", Alive: true} }
+	failed := func(name string) poplist.POP { return poplist.POP{Name: name, Region: "us", Failed: true} }
+	list := func(peers ...poplist.POP) poplist.List {
+		return poplist.List{Peers: peers, Alive: slices.DeleteFunc(slices.Clone(peers), func(p poplist.POP) bool { return !p.Alive })}
+	}
+	for name, c := range map[string]struct {
+		pops poplist.List
+		at   string // of the backend
+		want bool
+	}{
+		"a lone POP":                      {list(), "", false},
+		"one of two is silent":            {list(failed("a")), "", true},
+		"it has stopped cleanly":          {poplist.List{Peers: []poplist.POP{failed("a")}, Stopped: []string{"a"}}, "", false},
+		"it was not seen since the start": {poplist.List{Missing: []string{"a"}}, mesh.ReachOfRegion("eu"), true},
+		"one of three is silent":          {list(alive("a"), failed("b")), "", false},
+		"two of four are silent":          {list(alive("a"), failed("b"), failed("c")), "", true},
+		"only this POP reaches it":        {list(failed("a")), "self", false},
+		"only another region is silent":   {list(failed("a")), mesh.ReachOfRegion("eu"), false},
+		"its region is silent":            {list(failed("a")), mesh.ReachOfRegion("us"), true},
+	} {
+		if got := cutOffTest(&c.pops, unasked(&c.pops))(&mesh.Backend{At: c.at}); got != c.want {
+			t.Errorf("%s: cut off is %v, want %v", name, got, c.want)
+		}
 	}
 }

@@ -21,7 +21,7 @@ func TestCommandKeepsTheEndOfItsOutput(t *testing.T) {
 
 func TestKillEndsTheChildrenOfACommandThatHangs(t *testing.T) {
 	pipe := filepath.Join(t.TempDir(), "pipe")
-	c := runCommand("mkfifo " + pipe + "; sleep 600 >" + pipe + " & wait", newStopLock(pipe, "").take())
+	c := runCommand("mkfifo "+pipe+"; sleep 600 >"+pipe+" & wait", newStopLock(pipe, "").take())
 	eventually(t, "the pipe", func() bool { _, err := os.Stat(pipe); return err == nil })
 	child, err := os.Open(pipe) // returns when the child has opened it
 	if err != nil {

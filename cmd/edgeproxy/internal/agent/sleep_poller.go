@@ -117,7 +117,7 @@ func (p *poller) ask(ctx context.Context, question api.SleepQuestion) (step api.
 
 // visitOtherSide tells another POP the backend's state, and asks it whether its clients wait. The next visit goes to
 // the next POP if this one fails or is cut off too.
-func (p *poller) visitOtherSide(ctx context.Context, question api.SleepQuestion) (step api.SleepStep) {
+func (p *poller) visitOtherSide(ctx context.Context, question api.SleepQuestion) api.SleepStep {
 	a, count := p.agent, len(p.pops.clients)
 	if p.other == p.pops.current {
 		p.other = (p.other + 1) % count
@@ -125,12 +125,13 @@ func (p *poller) visitOtherSide(ctx context.Context, question api.SleepQuestion)
 	pop := p.pops.clients[p.other]
 	visit, cancel := context.WithTimeout(ctx, visitTime)
 	defer cancel()
-	_, err := pop.Heartbeat(visit, a.id, api.Heartbeat{Failing: a.failureReason(), Addr: question.Addr})
-	if err == nil {
-		question.State, question.StopFailure = question.State.ForOtherSide(), ""
-		step, _ = pop.AskSleep(visit, a.id, question) // it fails if the visit ends without a step
-	}
-	if hasFailed := err != nil && ctx.Err() == nil; hasFailed || step.CutOff {
+	_, _ = pop.Heartbeat(visit, a.id, api.Heartbeat{Failing: a.failureReason(), Addr: question.Addr}) // a POP that cannot write it still uses it
+	hasResponded := visit.Err() == nil
+	question.State, question.StopFailure = question.State.ForOtherSide(), ""
+	step, err := pop.AskSleep(visit, a.id, question)
+	hasHeldQuestion := hasResponded && visit.Err() != nil
+	hasFailed := err != nil && !hasHeldQuestion && ctx.Err() == nil
+	if hasFailed || step.CutOff {
 		p.other = (p.other + 1) % count
 	}
 	return step
