@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"strings"
 	"sync/atomic"
 	"testing"
 
@@ -23,37 +24,19 @@ func TestSleeperWithFullDisks(t *testing.T) {
 	}
 	harness.MustRunAt(t, s.home, "backend add spare-1 --app spare --addr %s --wait 60s", spare.Addr)
 	for _, p := range s.pops {
-		p.Stop(t)
-		p.MoveToSmallDisk(t)
-		p.Start(t)
-	}
-	s.expectServedAfterRestart()
-	for _, p := range s.pops {
 		p.SetDiskFull(t, true)
 	}
-	starts := s.worker.Starts()
 	for range 2 {
 		s.expectServed(s.send(request("POST /job")))
 		s.awaitSleep()
 	}
-	s.expectStarts(starts + 2)
+	s.expectStarts(2)
 
 	s.agent.Kill()
 	if got := post(t, s.listen); got != spare.ID {
 		t.Errorf("without an agent, the client gets %q, want the fallback", got)
 	}
 	harness.WaitForWarning(t, s.far, true, "model-1", "no POP hears its agent")
-}
-
-// expectServedAfterRestart waits until the POP far reaches the worker again, and that has gone back to sleep.
-func (s *sleepStage) expectServedAfterRestart() {
-	s.far.WaitFor(s.t, func() error {
-		if got := post(s.t, s.listen); got != s.worker.ID {
-			return fmt.Errorf("the client gets %q", got)
-		}
-		return nil
-	})
-	s.awaitSleep()
 }
 
 // post returns the body of the response to a request that no POP repeats.
@@ -75,8 +58,9 @@ func TestSleeperInAPartition(t *testing.T) {
 	needs.Declare(t, needs.Root, needs.Time, needs.Debian("iproute2"), needs.Debian("nftables"))
 	m, network := harness.NewNetMesh(t, 3)
 	own, other, worker := m.POPs[0], m.POPs[1], harness.NewSleeper(t, "model-1", network.HostAddr())
+	token := strings.TrimSpace(own.MustRun(t, "token", "add", "worker", "--role", "agent"))
 	harness.MustRunAt(t, own, "service add model --listen :8000 --mode tcp --http --wait 60s")
-	harness.StartAgentWithToken(t, worker.ID, own.Token, "--app", "model", "--addr", worker.Addr, "--pop", own.API+","+other.API,
+	harness.StartAgentWithToken(t, worker.ID, token, "--app", "model", "--addr", worker.Addr, "--pop", own.API+","+other.API,
 		"--start", worker.StartCommand(), "--stop", worker.StopCommand(), "--sleep-after", "1s")
 	harness.WaitForStateOnAll(t, harness.WaitTimeout, m.POPs, worker.ID, "asleep")
 

@@ -29,7 +29,11 @@ type sleepStage struct {
 
 // newSleepStage gives the service a port of each POP's machine, and waits until the worker is asleep.
 func newSleepStage(t *testing.T, serviceFlags string, agentFlags ...string) *sleepStage {
-	m, network := harness.NewNetMesh(t, 2)
+	m, network := harness.PlanNetMesh(t, 2)
+	for _, p := range m.POPs {
+		p.MoveToSmallDisk(t)
+	}
+	m.Start(t)
 	s := &sleepStage{t: t, pops: m.POPs, home: m.POPs[0], far: m.POPs[1], host: network.HostAddr(), listen: network.Addr(1) + ":8000"}
 	s.worker = harness.NewSleeper(t, "model-1", s.host)
 	harness.MustRunAt(t, s.home, "service add model --listen :8000 --mode tcp --wait 60s %s", serviceFlags)

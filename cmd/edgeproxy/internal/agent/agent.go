@@ -76,10 +76,10 @@ type Agent struct {
 	pops    pops
 	sleeper *sleeper // nil without Config.Sleep
 
-	failing    atomic.Value  // string from SetFailing
-	failingSet chan struct{} // size 1
-	reportNow  chan struct{} // size 1
-	popInUse   atomic.Int32  // the index of the POP that has accepted the last report
+	failing    atomic.Value        // string from SetFailing
+	failingSet chan struct{}       // size 1
+	reportNow  chan struct{}       // size 1
+	acceptedBy atomic.Pointer[int] // the index of the POP that has accepted the last report, until the poller takes it
 
 	ttl            time.Duration // from the latest response of a POP
 	everRegistered bool          // at least one registration succeeded
@@ -284,7 +284,7 @@ func (a *Agent) recordReport(err error, failing string) {
 		a.log.Info().Str("failing", failing).Msg("backend health changed, reported to the POP")
 	}
 	a.lastReported = failing
-	a.popInUse.Store(int32(a.pops.current))
+	a.acceptedBy.Store(new(a.pops.current))
 	if a.cfg.Interval > a.ttl/2 && !a.intervalWarned {
 		a.intervalWarned = true
 		a.log.Warn().Dur("interval_ms", a.cfg.Interval).Dur("ttl_ms", a.ttl).Msg("heartbeat interval is too long for the POP's heartbeat TTL, so the agent sends heartbeats more often")

@@ -26,9 +26,8 @@ var pollDialer = &net.Dialer{Timeout: pollGrace, KeepAliveConfig: net.KeepAliveC
 
 // poller keeps one question open at a POP.
 type poller struct {
-	agent    *Agent
-	pops     pops
-	followed int // Agent.popInUse at the last poll
+	agent *Agent
+	pops  pops
 
 	isCutOff bool // the last response had api.SleepStep.CutOff
 	other    int  // the index of the POP that is asked too while that is so
@@ -137,10 +136,10 @@ func (p *poller) visitOtherSide(ctx context.Context, question api.SleepQuestion)
 	return step
 }
 
-// followHeartbeats moves to the POP to which the heartbeats have moved. The poller tries no preferred POP by itself, because
+// followHeartbeats moves to the POP that has just accepted a heartbeat. The poller tries no preferred POP by itself, because
 // a silent one would keep the backend from waking for a whole poll.
 func (p *poller) followHeartbeats() {
-	if inUse := int(p.agent.popInUse.Load()); inUse != p.followed {
-		p.followed, p.pops.current = inUse, inUse
+	if index := p.agent.acceptedBy.Swap(nil); index != nil {
+		p.pops.current = *index
 	}
 }

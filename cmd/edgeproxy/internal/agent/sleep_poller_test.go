@@ -20,13 +20,13 @@ func TestPollerReturnsToThePreferredPOPOnlyWithTheHeartbeats(t *testing.T) {
 	p := poller{agent: a, pops: a.pops}
 	defer p.close()
 	p.pops.failedAt[0] = time.Now().Add(-2 * retryPreferredAfter)
-	a.popInUse.Store(1)
+	a.acceptedBy.Store(new(1))
 	p.follow(t.Context(), wake.MustStart, "")
 	const question = "POST /api/v1/sleep/a"
 	eventually(t, "two questions", func() bool { return second.count(question) > 1 })
 	if n := preferred.count(question); n > 0 {
 		t.Fatalf("%d questions to the POP that takes no heartbeats", n)
 	}
-	a.popInUse.Store(0)
+	a.acceptedBy.Store(new(0))
 	eventually(t, "a question to the preferred POP", func() bool { return preferred.count(question) > 0 })
 }
