@@ -61,9 +61,10 @@ type Peers struct {
 // Board merges the rows, the heartbeats of this POP's agents and the reports of other POPs. It is not safe for concurrent use.
 type Board struct {
 	self        string
-	agents      map[string]*agent    // by the ID of the backend
-	absentSince map[string]time.Time // since when no POP has had a sleeping backend's agent
-	behindSince time.Time            // since when some row has been older than a state; zero if none is
+	agents      map[string]*agent        // by the ID of the backend
+	ahead       map[string]mesh.Override // the states that are newer than their rows
+	absentSince map[string]time.Time     // since when no POP has had a sleeping backend's agent
+	behindSince time.Time                // since when some row has been older than a state; zero if none is
 }
 
 // agent is what a POP has heard from an agent.
@@ -130,7 +131,11 @@ func (a *agent) newest(row *mesh.Registration) State {
 func (b *Board) Overrides(rows mesh.Backends, peers Peers, now time.Time) map[string]mesh.Override {
 	b.forgetOld(rows, now)
 	states := slices.Concat(b.ownStates(rows, now), peers.States)
-	overrides := newerThanRows(rows, states)
+	for id, o := range b.ahead { // a state outlasts its report, or a row that is known to be wrong would count again
+		states = append(states, State{ID: id, Failing: o.Failing, Since: o.Since})
+	}
+	b.ahead = newerThanRows(rows, states)
+	overrides := maps.Clone(b.ahead)
 	if len(overrides) == 0 {
 		b.behindSince = time.Time{}
 	} else if b.behindSince.IsZero() {
@@ -213,7 +218,7 @@ func (b *Board) ownStates(rows mesh.Backends, now time.Time) (all []State) {
 	return all
 }
 
-// forgetOld drops the agents that are gone, unless this POP alone knows their last state.
+// forgetOld drops the agents that are gone, unless their last state is not in a row yet.
 func (b *Board) forgetOld(rows mesh.Backends, now time.Time) {
 	maps.DeleteFunc(b.agents, func(id string, a *agent) bool {
 		r := registrationOf(rows, id)

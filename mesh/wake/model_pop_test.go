@@ -128,11 +128,6 @@ func (w *world) killMachine(p *pop, outage time.Duration) {
 	if p.index < len(w.workers) {
 		b := w.workers[p.index]
 		w.dropJobs(func(j *job) bool { return j.worker == b })
-		for _, j := range w.jobs {
-			if w.kind.opensEarly && b.start != nil {
-				j.arrived = w.now // no queue timeout has room for two such starts
-			}
-		}
 		w.end(b)
 		b.isFrozen, b.start, b.stop = false, nil, nil
 		w.replaceAgent(b, outage+time.Second)
@@ -225,7 +220,7 @@ func (w *world) plan(p *pop) {
 	isReported := func(j *job, since time.Time) bool {
 		return j.pop == p || p.reaches(j.pop) && w.now.Sub(since) > p.lag+j.pop.lag
 	}
-	app, requests := wake.App{Wait: wake.DefaultWait, IsPooled: w.isPooled}, map[string]wake.Request{}
+	app, requests := wake.App{Wait: w.kind.queueTimeout(), IsPooled: w.isPooled}, map[string]wake.Request{}
 	if n := w.countJobs(func(j *job) bool { return j.worker == nil && isReported(j, j.arrived) }); n > 0 {
 		app.Demands = []wake.Demand{{App: "app", Clients: n}}
 	}

@@ -180,7 +180,7 @@ func (w *world) advanceJob(j *job) bool {
 		}
 		isAppUp = isAppUp || works || j.pop.view.Get(b.id).MayWake()
 	}
-	if w.now.Sub(j.arrived) > wake.DefaultWait {
+	if w.now.Sub(j.arrived) > w.kind.queueTimeout() {
 		w.fail("a job at %s has waited in vain", j.pop.name)
 	}
 	for _, b := range w.workers {
@@ -221,7 +221,7 @@ func (w *world) connections(p *pop, b *worker) int64 {
 // addMeshFault may begin a fault of a POP, which ends by itself. Several POPs can have one at once.
 func (w *world) addMeshFault() {
 	p := w.pops[w.random.IntN(3)]
-	if !p.isSound() {
+	if !p.isSound() || p.board.LacksRows(w.now) { // a new process would have only the old rows
 		return
 	}
 	long := func() time.Duration { return w.between(time.Second, 80*time.Second) }

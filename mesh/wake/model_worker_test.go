@@ -32,6 +32,14 @@ var kinds = []kind{
 // isQuick reports whether starts and stops take only seconds.
 func (k kind) isQuick() bool { return !k.freezes && !k.opensEarly && !k.stopsLong && !k.stopsLate }
 
+// queueTimeout has room for two starts, because a fault can take the first worker away.
+func (k kind) queueTimeout() time.Duration {
+	if k.opensEarly {
+		return 2 * wake.DefaultWait
+	}
+	return wake.DefaultWait
+}
+
 type worker struct {
 	id    string
 	index int
@@ -85,7 +93,7 @@ func (w *world) launch(b *worker) {
 	if b.isFrozen {
 		loadTime = 0
 	} else if w.kind.opensEarly {
-		loadTime = w.between(15*time.Second, 35*time.Second)
+		loadTime = w.between(30*time.Second, 45*time.Second)
 	}
 	b.runs, b.isFrozen = true, false
 	b.launchedAt, b.readyAt, b.usedAt = w.now, w.now.Add(loadTime), w.now.Add(loadTime)
