@@ -18,9 +18,8 @@ const (
 // NoAgent replaces Asleep and Starting in a snapshot while no POP hears the backend's agent. The backend is down then.
 const NoAgent = "asleep, and no POP hears its agent"
 
-// Conditions about sleep.
 var (
-	Sleeping = NewCondition((*Backend).Sleeps)
+	// Wakeable selects the backends for which MayWake is true.
 	Wakeable = NewCondition((*Backend).MayWake)
 	// Awaited selects the backends for which clients wait. An agent that is not heard may be restarting.
 	Awaited = NewCondition(func(b *Backend) bool { return b.IsStopped() && b.isInService() })

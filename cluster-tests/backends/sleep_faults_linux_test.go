@@ -104,7 +104,7 @@ func TestSleeperWaitsForTheHealthCheckAndWarnsOfItsStop(t *testing.T) {
 		t.Fatalf("the first client gets %q", got)
 	}
 
-	harness.WaitForWarning(t, p, true, "model-1 still runs", "stop failed (exit status 5): no such unit")
+	harness.WaitForWarning(t, p, true, "model-1: stop failed (exit status 5): no such unit")
 	if err := os.WriteFile(mended, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}

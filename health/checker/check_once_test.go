@@ -2,6 +2,8 @@ package checker
 
 import (
 	"bufio"
+	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -11,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/testkit"
@@ -171,5 +174,23 @@ func TestTCPIsNoBrokenClient(t *testing.T) {
 	server.Wait()
 	if resets > checks/10 { // a process that stands still for 200 ms sends the ACK
 		t.Errorf("the server saw %d resets in %d checks", resets, checks)
+	}
+}
+
+func TestSilentMachineGivesAConnectError(t *testing.T) {
+	for _, kind := range []string{"tcp", "http", "grpc"} {
+		synctest.Test(t, func(t *testing.T) {
+			check, _ := mesh.ParseCheck(kind)
+			hangs := func(ctx context.Context, _, _ string) (net.Conn, error) {
+				<-ctx.Done()
+				time.Sleep(time.Millisecond) // net/http gives up first
+				return nil, ctx.Err()
+			}
+			err := New(Config{Dial: hangs}, zerolog.Nop()).Check(t.Context(), Target{Addr: netip.MustParseAddrPort("192.0.2.1:80"), Check: check})
+			if !IsConnectError(err) || !errors.Is(err, ErrTimeout) {
+				t.Errorf("%s: %v is no connect error, or no timeout", kind, err)
+			}
+			time.Sleep(time.Second) // until the dial has ended
+		})
 	}
 }

@@ -133,10 +133,13 @@ func (c *Checker) send(ctx context.Context, t Target, req *http.Request) (*http.
 		return conn, err
 	}
 	resp, err := transport.RoundTrip(req.WithContext(context.WithValue(ctx, connectKey{}, connect)))
-	if err != nil && isConnected.Load() {
+	switch {
+	case err == nil:
+		return resp, nil
+	case isConnected.Load():
 		return nil, BrokenError{Cause: err}
 	}
-	return resp, err
+	return nil, connectError{err} // the transport drops the dial's error if ctx ends first
 }
 
 func newRequest(t Target) (*http.Request, error) {

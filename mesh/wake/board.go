@@ -24,7 +24,9 @@ const (
 	questionGap = 3 * time.Second
 	// agentGrace is the time in which an agent can restart, or move to another POP, before its backend is down.
 	agentGrace = 5 * time.Second
-	// maxStates limits the states in a report. The latest changes come first.
+	// maxClockError is the time by which a state can lie in the future. A later one is from a clock that was wrong.
+	maxClockError = time.Second
+	// maxStates limits the states in a report.
 	maxStates = 256
 )
 
@@ -36,6 +38,8 @@ type State struct {
 	Since    time.Time // of the heartbeat with that value, in mesh time
 	HasAgent bool      // the agent asks this POP
 }
+
+func (s State) isInFuture(meshTime time.Time) bool { return s.Since.Sub(meshTime) > maxClockError }
 
 // Text returns the state without its POP and ID, for a note in a report.
 func (s State) Text() string {
@@ -56,6 +60,7 @@ type Peers struct {
 	States    []State
 	LacksRows bool            // one of them asks for all states
 	Heard     map[string]bool // the names of all that have a current report
+	HasOlder  bool            // a POP is not upgraded yet, so it may have an agent and not report that
 }
 
 // Board merges the rows, the heartbeats of this POP's agents and the reports of other POPs. It is not safe for concurrent use.
@@ -64,7 +69,7 @@ type Board struct {
 	agents      map[string]*agent        // by the ID of the backend
 	ahead       map[string]mesh.Override // the states that are newer than their rows
 	absentSince map[string]time.Time     // since when no POP has had a sleeping backend's agent
-	behindSince time.Time                // since when some row has been older than a state; zero if none is
+	lacksRows   bool
 }
 
 // agent is what a POP has heard from an agent.
@@ -128,18 +133,20 @@ func (a *agent) newest(row *mesh.Registration) State {
 
 // Overrides returns the states that differ from the rows, by ID. That of a sleeping backend whose agent no POP has
 // had for some seconds is mesh.NoAgent. Call it at least once a second, because it measures that time.
-func (b *Board) Overrides(rows mesh.Backends, peers Peers, now time.Time) map[string]mesh.Override {
-	b.forgetOld(rows, now)
+func (b *Board) Overrides(rows mesh.Backends, peers Peers, now, meshTime time.Time) map[string]mesh.Override {
+	b.forgetOld(rows, now, meshTime)
 	states := slices.Concat(b.ownStates(rows, now), peers.States)
 	for id, o := range b.ahead { // a state outlasts its report, or a row that is known to be wrong would count again
 		states = append(states, State{ID: id, Failing: o.Failing, Since: o.Since})
 	}
-	b.ahead = newerThanRows(rows, states)
+	b.ahead, b.lacksRows = newerThanRows(rows, states, meshTime), false
+	for _, o := range b.ahead {
+		b.lacksRows = b.lacksRows || meshTime.Sub(o.Since) > rowDelay
+	}
 	overrides := maps.Clone(b.ahead)
-	if len(overrides) == 0 {
-		b.behindSince = time.Time{}
-	} else if b.behindSince.IsZero() {
-		b.behindSince = now
+	if peers.HasOlder {
+		b.absentSince = nil
+		return overrides
 	}
 	absentSince := map[string]time.Time{}
 	for _, backend := range withoutAgent(rows.WithOverrides(overrides), states, peers.Heard) {
@@ -153,10 +160,14 @@ func (b *Board) Overrides(rows mesh.Backends, peers Peers, now time.Time) map[st
 }
 
 // newerThanRows returns the newest state of each backend, unless its row is as new.
-func newerThanRows(rows mesh.Backends, states []State) map[string]mesh.Override {
+func newerThanRows(rows mesh.Backends, states []State, meshTime time.Time) map[string]mesh.Override {
 	newest := map[string]mesh.Override{}
 	for _, s := range states {
-		if r := registrationOf(rows, s.ID); r != nil && s.Since.After(r.Heartbeat) && s.Since.After(newest[s.ID].Since) {
+		r := registrationOf(rows, s.ID)
+		if r == nil || s.isInFuture(meshTime) {
+			continue
+		}
+		if s.Since.After(r.Heartbeat) && s.Since.After(newest[s.ID].Since) {
 			newest[s.ID] = mesh.Override{Failing: s.Failing, Since: s.Since}
 		}
 	}
@@ -174,7 +185,7 @@ func withoutAgent(backends mesh.Backends, states []State, heard map[string]bool)
 			isDenied[s.ID] = true
 		}
 	}
-	for b := range backends.Where(mesh.Sleeping).All() {
+	for b := range backends.Where(mesh.Wakeable).All() {
 		isAtPOPOfRow := heard[b.Registration.POP] && !isDenied[b.ID]
 		if !hasAgent[b.ID] && !isAtPOPOfRow {
 			found = append(found, b)
@@ -184,20 +195,26 @@ func withoutAgent(backends mesh.Backends, states []State, heard map[string]bool)
 }
 
 // LacksRows reports whether this POP depends on the states in reports, as of the last call of Overrides.
-func (b *Board) LacksRows(now time.Time) bool {
-	return !b.behindSince.IsZero() && now.Sub(b.behindSince) > rowDelay
-}
+func (b *Board) LacksRows() bool { return b.lacksRows }
 
-// Report returns the states for this POP's report.
+// Report returns the states for this POP's report. If they are too many, those that correct a row about the agent
+// come first, and then the latest changes.
 func (b *Board) Report(rows mesh.Backends, peers Peers, now time.Time) []State {
-	wantsAll := peers.LacksRows || b.LacksRows(now)
-	states := slices.DeleteFunc(b.ownStates(rows, now), func(s State) bool {
+	var corrections, others []State
+	for _, s := range b.ownStates(rows, now) {
 		a := b.agents[s.ID]
 		isNews := a != nil && now.Sub(a.changedAt) < newsTime
-		rowIsWrongAboutAgent := s.HasAgent != (registrationOf(rows, s.ID).POP == b.self)
-		return !wantsAll && !isNews && !rowIsWrongAboutAgent
-	})
-	slices.SortFunc(states, func(x, y State) int { return cmp.Or(y.Since.Compare(x.Since), cmp.Compare(x.ID, y.ID)) })
+		switch rowNamesThisPOP := registrationOf(rows, s.ID).POP == b.self; {
+		case s.HasAgent != rowNamesThisPOP:
+			corrections = append(corrections, s)
+		case isNews, peers.LacksRows, b.lacksRows:
+			others = append(others, s)
+		}
+	}
+	latestFirst := func(x, y State) int { return cmp.Or(y.Since.Compare(x.Since), cmp.Compare(x.ID, y.ID)) }
+	slices.SortFunc(corrections, latestFirst)
+	slices.SortFunc(others, latestFirst)
+	states := append(corrections, others...)
 	return states[:min(len(states), maxStates)]
 }
 
@@ -210,7 +227,7 @@ func (b *Board) ownStates(rows mesh.Backends, now time.Time) (all []State) {
 			all = append(all, s)
 		}
 	}
-	for backend := range rows.Where(mesh.Sleeping).All() {
+	for backend := range rows.Where(mesh.Wakeable).All() {
 		if r := backend.Registration; r.POP == b.self && b.agents[backend.ID] == nil {
 			all = append(all, State{POP: b.self, ID: backend.ID, Failing: r.Failing, Since: r.Heartbeat})
 		}
@@ -219,7 +236,12 @@ func (b *Board) ownStates(rows mesh.Backends, now time.Time) (all []State) {
 }
 
 // forgetOld drops the agents that are gone, unless their last state is not in a row yet.
-func (b *Board) forgetOld(rows mesh.Backends, now time.Time) {
+func (b *Board) forgetOld(rows mesh.Backends, now, meshTime time.Time) {
+	for _, a := range b.agents {
+		if a.state.isInFuture(meshTime) {
+			a.state.Since = time.Time{}
+		}
+	}
 	maps.DeleteFunc(b.agents, func(id string, a *agent) bool {
 		r := registrationOf(rows, id)
 		isUnstored := r != nil && a.state.Since.After(r.Heartbeat)

@@ -27,6 +27,8 @@ func TestStateAtAnotherPOP(t *testing.T) {
 		"a POP that reports nothing confirms the row": {wake.Peers{Heard: both}, mesh.Asleep},
 		"a newer state overrides it":                  {wake.Peers{Heard: both, States: []wake.State{{POP: "eu", Since: later, HasAgent: true}}}, ""},
 		"an older one does not":                       {wake.Peers{Heard: both, States: []wake.State{{POP: "ap", Since: start.Add(-second)}}}, mesh.Asleep},
+		"nor does one from a wrong clock":             {wake.Peers{Heard: both, States: []wake.State{{POP: "ap", Since: start.Add(time.Hour)}}}, mesh.Asleep},
+		"an older POP may have the agent":             {wake.Peers{Heard: both, HasOlder: true, States: []wake.State{{POP: "eu"}}}, mesh.Asleep},
 		"the row's POP is not heard":                  {wake.Peers{}, mesh.NoAgent},
 		"it has lost the agent":                       {wake.Peers{Heard: both, States: []wake.State{{POP: "eu"}}}, mesh.NoAgent},
 		"the agent has moved":                         {wake.Peers{Heard: both, States: []wake.State{{POP: "eu"}, {POP: "ap", HasAgent: true}}}, mesh.Asleep},
@@ -37,7 +39,7 @@ func TestStateAtAnotherPOP(t *testing.T) {
 		}
 		rows, board := rowsAt(mesh.Asleep, 1), wake.NewBoard("us")
 		stateAt := func(now time.Time) string {
-			return rows.WithOverrides(board.Overrides(rows, c.peers, now)).Get("model-0").Registration.Failing
+			return rows.WithOverrides(board.Overrides(rows, c.peers, now, now)).Get("model-0").Registration.Failing
 		}
 		if first, last := stateAt(start), stateAt(start.Add(6*second)); first == mesh.NoAgent || last != c.want {
 			t.Errorf("%s: the state is %q at first and then %q, want %q in the end", name, first, last, c.want)
@@ -49,8 +51,8 @@ func TestReportHasOnlyWhatRowsMayLack(t *testing.T) {
 	rows, board, now := rowsAt(mesh.Asleep, 200), wake.NewBoard("eu"), start
 	expect := func(when string, peers wake.Peers, want int) {
 		t.Helper()
-		board.Overrides(rows, peers, now)
 		now = now.Add(4 * second)
+		board.Overrides(rows, peers, now, now)
 		if got := board.Report(rows, peers, now); len(got) != want {
 			t.Fatalf("%s: %d states, want %d", when, len(got), want)
 		}

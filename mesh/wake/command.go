@@ -33,7 +33,7 @@ func (c *command) agreesFor(agrees bool, now time.Time) time.Duration {
 	return now.Sub(c.agreesSince)
 }
 
-// describeStop returns why a stop has left its backend running for limit, or "" if that is on purpose.
+// describeStop returns why a stop with this time limit has failed, or "" if it has refused on purpose.
 func (c *command) describeStop(limit time.Duration) string {
 	const what = "stop failed"
 	switch {

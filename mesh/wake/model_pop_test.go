@@ -197,11 +197,11 @@ func (w *world) exchangeStates(p *pop) {
 			peers.Heard[w.pops[i].name] = true
 		}
 	}
-	p.view = p.rows.WithOverrides(p.board.Overrides(p.rows, peers, w.now))
+	p.view = p.rows.WithOverrides(p.board.Overrides(p.rows, peers, w.now, w.now))
 	failsToStore := p.isDiskFull && slices.ContainsFunc(w.pops, func(other *pop) bool {
 		return p.reaches(other) && len(maps.Collect(p.rows.Since(other.rows))) > 0
 	})
-	last, next := p.reports[p.index], report{w.now, p.board.Report(p.rows, peers, w.now), failsToStore || p.board.LacksRows(w.now)}
+	last, next := p.reports[p.index], report{w.now, p.board.Report(p.rows, peers, w.now), failsToStore || p.board.LacksRows()}
 	if slices.Equal(last.states, next.states) && last.lacksRows == next.lacksRows && w.now.Sub(last.at) < time.Second {
 		return
 	}

@@ -221,7 +221,7 @@ func (w *world) connections(p *pop, b *worker) int64 {
 // addMeshFault may begin a fault of a POP, which ends by itself. Several POPs can have one at once.
 func (w *world) addMeshFault() {
 	p := w.pops[w.random.IntN(3)]
-	if !p.isSound() || p.board.LacksRows(w.now) { // a new process would have only the old rows
+	if !p.isSound() || p.board.LacksRows() { // a new process would have only the old rows
 		return
 	}
 	long := func() time.Duration { return w.between(time.Second, 80*time.Second) }

@@ -109,7 +109,7 @@ func (s *Sleeper) Failing() string {
 	return state + ": " + s.startFailure
 }
 
-// StopFailure returns why the last stop has left the backend running, or "" if it has not.
+// StopFailure returns why the last stop has failed, or "" if it has not.
 func (s *Sleeper) StopFailure() string { return s.stopFailure }
 
 // Question returns what the agent must ask a POP.
@@ -184,6 +184,9 @@ func (s *Sleeper) whileRunning(check Check, step Step, now time.Time) Action {
 }
 
 func (s *Sleeper) whileDown(check Check, step Step, now time.Time) Action {
+	if check == Unreachable {
+		s.stopFailure = "" // the machine is off
+	}
 	switch {
 	case check == Passes:
 		s.setAwake()
@@ -242,8 +245,14 @@ func (s *Sleeper) whileStopping(check Check, now time.Time) Action {
 	isDownForLong := c.agreesFor(check.IsDown(), now) > s.wait/3
 	givesUp := c.err != nil || now.Sub(c.began) > limit
 	hasSucceeded := !c.isRunning && c.err == nil
+	isOver := hasSucceeded || givesUp
+	hasFrozen := check == Silent && hasSucceeded
 	switch {
-	case isDownForLong, check.IsDown() && givesUp, check.IsDown() && hasSucceeded, check == Silent && hasSucceeded:
+	case isDownForLong, check.IsDown() && isOver, hasFrozen:
+		s.stopFailure = ""
+		if check == Closed && c.err != nil && s.startFailure == "" { // the app has ended, but its machine may still cost money
+			s.stopFailure = c.describeStop(limit)
+		}
 		return s.finishStop()
 	case !givesUp:
 		return Nothing
@@ -256,7 +265,7 @@ func (s *Sleeper) whileStopping(check Check, now time.Time) Action {
 }
 
 func (s *Sleeper) finishStop() Action {
-	s.phase, s.stopFailure = asleep, ""
+	s.phase = asleep
 	switch {
 	case s.startFailure != "":
 		return s.killBoth()

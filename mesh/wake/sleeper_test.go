@@ -134,6 +134,9 @@ func TestFailedStopIsOnRecordUntilOneSucceeds(t *testing.T) {
 		if got := stop(err, wake.Passes); got != want || !s.IsAwake() {
 			t.Errorf("after %v: the failure is %q and the state %q, want %q and awake", err, got, s.Failing(), want)
 		}
+		if got := stop(err, wake.Closed); got != want || s.IsAwake() {
+			t.Errorf("after %v with a closed port: the failure is %q, want %q and asleep", err, got, want)
+		}
 		if got := stop(nil, wake.Closed); got != "" {
 			t.Errorf("after a stop that has succeeded, the failure is %q", got)
 		}

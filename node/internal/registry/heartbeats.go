@@ -41,7 +41,8 @@ func (r *Registry) Heartbeat(ctx context.Context, id string, request api.Heartbe
 	if last := b.Registration.StateTime(); !last.Before(now) && !expiry.InFuture(last, now) {
 		now = last.Add(time.Millisecond) // the POP that received the previous one has a faster clock
 	}
-	isOwnAgent, stored := request.Addr == "" || request.Addr == b.Addr.String(), b.Registration.Row().Failing
+	stored := b.Registration.Row().Failing
+	isOwnAgent := request.Addr == "" || request.Addr == b.Addr.String()
 	if isOwnAgent {
 		r.cfg.Sleepers.Heartbeat(b, request.Failing, now)
 	}

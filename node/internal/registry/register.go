@@ -33,7 +33,8 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 		return &mesh.FieldError{Field: "id", Message: "is missing; give the backend's ID"}
 	}
 	id := *set.ID
-	now, known := heartbeat{at: r.replication.Now(), failing: set.Failing}, r.registeredAlready(set)
+	now := heartbeat{at: r.replication.Now(), failing: set.Failing}
+	known := r.registeredAlready(set)
 	err = r.cfg.Write(byPOP(ctx), func(tx *sqlite.Tx) error {
 		row, exists, err := tx.Get(sqlite.Backends, id)
 		if err != nil {
@@ -96,11 +97,12 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 		}
 		return tx.Put(sqlite.Registrations, id, registration)
 	})
-	if errors.Is(err, api.ErrUnavailable) && known != nil { // a restarted agent sends no heartbeat until it has registered
+	cannotWrite := errors.Is(err, api.ErrUnavailable)
+	if cannotWrite && known != nil { // a restarted agent sends no heartbeat until it has registered
 		now.unwritten, now.isNews = true, true
 		r.recordHeartbeat(id, now)
 	}
-	if isHeard := err == nil || now.unwritten; isHeard && known != nil {
+	if isHeard := err == nil || cannotWrite; isHeard && known != nil {
 		r.cfg.Sleepers.Heartbeat(known, set.Failing, now.at)
 	}
 	if err != nil {

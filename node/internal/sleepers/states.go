@@ -5,14 +5,17 @@ import (
 	"sync"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/gossip/poplist"
+	"github.com/edgeproxy/edgeproxy/gossip/protocol"
 	"github.com/edgeproxy/edgeproxy/internal/loops"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/wake"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
-// Database is the part of a POP that has the rows.
+// Database is the part of a POP that has the rows, and knows the other POPs.
 type Database interface {
+	poplist.Source
 	// CannotStore reports whether the writes of other POPs fail to be stored, for example because the disk is full.
 	CannotStore() bool
 	// Republish makes a new snapshot soon, also of the same rows.
@@ -21,27 +24,31 @@ type Database interface {
 
 // States connects a wake.Board to the heartbeats, the reports and the snapshot. It is safe for concurrent use.
 type States struct {
-	router *route.Router
-	db     Database
-	news   chan struct{} // wakes Sleepers.Run; size 1
+	router   *route.Router
+	db       Database
+	meshTime func() time.Time
+	news     chan struct{} // wakes Sleepers.Run; size 1
 
-	mu      sync.Mutex
-	board   *wake.Board
-	rows    mesh.Backends            // of the last call of Apply
-	applied map[string]mesh.Override // the same
+	mu        sync.Mutex
+	board     *wake.Board
+	isRunning bool                     // update has been called; before that, the POP can hear neither agents nor peers
+	rows      mesh.Backends            // of the last call of Apply
+	applied   map[string]mesh.Override // the same
 }
 
 // NewStates returns the states at the POP self, which has heard nothing yet.
-func NewStates(self string, router *route.Router, db Database) *States {
-	return &States{router: router, db: db, news: make(chan struct{}, 1), board: wake.NewBoard(self)}
+func NewStates(self string, router *route.Router, db Database, meshTime func() time.Time) *States {
+	return &States{router: router, db: db, meshTime: meshTime, news: make(chan struct{}, 1), board: wake.NewBoard(self)}
 }
 
 // Apply returns the snapshot in which the backends that can sleep have their latest states.
 func (s *States) Apply(snap *mesh.Snapshot) *mesh.Snapshot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now := time.Now()
-	s.rows, s.applied = snap.Backends, s.board.Overrides(snap.Backends, s.router.PeerSleepers(now), now)
+	s.rows = snap.Backends
+	if s.isRunning {
+		s.applied, _ = s.evaluateLocked(time.Now())
+	}
 	if len(s.applied) == 0 {
 		return snap
 	}
@@ -76,9 +83,16 @@ func (s *States) update(now time.Time) {
 	cannotStore := s.db.CannotStore()
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	peers := s.router.PeerSleepers(now)
-	if !maps.Equal(s.board.Overrides(s.rows, peers, now), s.applied) {
+	s.isRunning = true
+	overrides, peers := s.evaluateLocked(now)
+	if !maps.Equal(overrides, s.applied) {
 		s.db.Republish()
 	}
-	s.router.ReportSleepers(s.board.Report(s.rows, peers, now), cannotStore || s.board.LacksRows(now))
+	s.router.ReportSleepers(s.board.Report(s.rows, peers, now), cannotStore || s.board.LacksRows())
+}
+
+func (s *States) evaluateLocked(now time.Time) (map[string]mesh.Override, wake.Peers) {
+	peers := s.router.PeerSleepers(now)
+	peers.HasOlder = len(s.db.POPs().Below(protocol.SleeperStates)) > 0
+	return s.board.Overrides(s.rows, peers, now, s.meshTime()), peers
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/wake"
 )
 
 // stopFailureLifetime is the time after which a failure ends if its agent has not repeated it.
@@ -17,20 +18,29 @@ const stopFailureLifetime = api.SleepPollTime + 5*time.Second
 // stopFailure is why the last stop of a backend has failed, as its agent has last sent it.
 type stopFailure struct {
 	app, text string
+	severity  string
 	at        time.Time
 }
 
-func (s *Sleepers) setStopFailure(b *mesh.Backend, text string) {
+// setStopFailure records the failure in a question. It is only advice if the backend has not stayed awake, because a
+// command can fail after its work.
+func (s *Sleepers) setStopFailure(b *mesh.Backend, q api.SleepQuestion) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if text == "" {
+	text, last := api.PlainReason(q.StopFailure), s.stopFailures[b.ID]
+	switch {
+	case text == "":
 		delete(s.stopFailures, b.ID)
-		return
+	case text == last.text:
+		s.stopFailures[b.ID] = stopFailure{b.App, text, last.severity, time.Now()}
+	case q.State == wake.MaySleep:
+		s.stopFailures[b.ID] = stopFailure{b.App, text, api.Risk, time.Now()}
+	default:
+		s.stopFailures[b.ID] = stopFailure{b.App, text, api.Advice, time.Now()}
 	}
-	s.stopFailures[b.ID] = stopFailure{b.App, api.PlainReason(text), time.Now()}
 }
 
-// FailedStops returns a warning for each agent of this POP whose last stop has left its backend running.
+// FailedStops returns a warning for each agent of this POP whose last stop has failed.
 func (s *Sleepers) FailedStops() (all []api.Warning) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -39,7 +49,7 @@ func (s *Sleepers) FailedStops() (all []api.Warning) {
 	})
 	for _, id := range slices.Sorted(maps.Keys(s.stopFailures)) {
 		f := s.stopFailures[id]
-		all = append(all, api.Warning{App: f.app, Subject: id, Text: fmt.Sprintf("%s: backend %s still runs: %s", f.app, id, f.text)})
+		all = append(all, api.Warning{App: f.app, Subject: id, Severity: f.severity, Text: fmt.Sprintf("%s: backend %s: %s", f.app, id, f.text)})
 	}
 	return all
 }

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/health/checker"
-	"github.com/edgeproxy/edgeproxy/internal/sys"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/wake"
 )
@@ -52,7 +51,11 @@ func (s *sleeper) check() wake.Check {
 	case s.mayBeHollow(state.Since):
 		return wake.Closed
 	}
-	return s.readiness.check(s.state.IsStarting() || s.state.IsStopping())
+	result, isKnown := s.readiness.check(s.state.IsStarting() || s.state.IsStopping())
+	if !isKnown && s.state.IsStopping() {
+		return wake.Passes // a slow first response is no sign that it is frozen
+	}
+	return result
 }
 
 // lastFailure returns how the agent's health check has failed. It is safe for concurrent use.
@@ -61,8 +64,6 @@ func (s *sleeper) lastFailure() wake.Check {
 	switch err := a.checker.LastFailure(a.id); {
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return wake.Closed
-	case sys.IsExhausted(err): // the fault is the agent's
-		return wake.Silent
 	case checker.IsConnectError(err) && !a.checkedAddr().Addr().IsLoopback(): // at a loopback address, the backlog is full
 		return wake.Unreachable
 	case err == nil, errors.Is(err, checker.ErrTimeout):

@@ -147,4 +147,8 @@ func (c *command) kill() {
 	default:
 		_ = syscall.Kill(-c.group, syscall.SIGKILL) // fails only if it has just ended
 	}
+	select {
+	case <-c.ended: // so the next stop command gets the lock
+	case <-time.After(time.Second):
+	}
 }

@@ -6,12 +6,16 @@ import (
 	"errors"
 	"net/http"
 	"sync/atomic"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/health/checker"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/wake"
 	"github.com/rs/zerolog"
 )
+
+// firstResultWait is the time for which a new agent holds its registration back, so that a running backend has no gap.
+const firstResultWait = 2 * time.Second
 
 // readiness runs the HTTP health check of the backend or its service, to find out whether the app behind an open port
 // serves. It runs only while the backend is not awake. After that the POPs run the check, with its own limits.
@@ -52,29 +56,35 @@ func (a *Agent) updateReadiness(ctx context.Context) {
 	a.sleeper.readiness.target.Store(&target)
 }
 
-// check returns the latest result, or Passes if there is no check. It waits for the first one.
-func (r *readiness) check(isUrgent bool) wake.Check {
+// check returns the latest result, or Passes if there is no check. It waits a moment for the first one, and returns
+// Silent and false until that has come.
+func (r *readiness) check(isUrgent bool) (_ wake.Check, isKnown bool) {
 	target := r.target.Load()
-	if target == nil {
+	switch {
+	case target == nil:
 		r.pause()
-		return wake.Passes
-	}
-	if *target != r.assigned {
-		r.assigned = *target
-		r.checker.Assign([]checker.Target{*target})
-		isUrgent = true
-	}
-	if isUrgent {
+		return wake.Passes, true
+	case *target != r.assigned:
+		r.begin(*target)
+	case isUrgent:
 		r.checker.Hurry([]string{target.ID})
 	}
-	waitForFirstCheck(context.Background(), r.checker, *target)
 	switch state := r.checker.State(target.ID); {
 	case state.Up:
-		return wake.Passes
+		return wake.Passes, true
 	case !state.Known, errors.Is(r.checker.LastFailure(target.ID), checker.ErrTimeout):
-		return wake.Silent
+		return wake.Silent, state.Known
 	}
-	return wake.Fails
+	return wake.Fails, true
+}
+
+func (r *readiness) begin(target checker.Target) {
+	r.assigned = target
+	r.checker.Assign([]checker.Target{target})
+	r.checker.Hurry([]string{target.ID})
+	ctx, cancel := context.WithTimeout(context.Background(), firstResultWait)
+	defer cancel()
+	waitForFirstCheck(ctx, r.checker, target)
 }
 
 // pause ends the checks, and forgets their result.
