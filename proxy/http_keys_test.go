@@ -46,17 +46,15 @@ func TestHeaderOfALoginIsTheKey(t *testing.T) {
 
 func TestRemovedUserHeaderIsNoKey(t *testing.T) {
 	const bySSO, byPassword = "/app forward_auth=sso/ copy_headers=X-User", `/app user=ann:HASH request_header="X-User: {user}"`
-	asVisitor := []string{"192.0.2.1"}
 	for name, c := range map[string]struct {
-		site, route  string
-		forwardedFor []string
-		isKey        bool
+		site, route string
+		isKey       bool
 	}{
-		"login on another path":    {"web", bySSO, nil, false},
-		"login at another site":    {"front", bySSO + " to=web", nil, false},
-		"password on another path": {"web", byPassword, nil, false},
-		"password at another site": {"front", byPassword + " to=web", asVisitor, false},
-		"front end names its user": {"front", byPassword + " to=web", nil, true},
+		"login on another path":    {"web", bySSO, false},
+		"login at another site":    {"front", bySSO + " to=web", false},
+		"password on another path": {"web", byPassword, false},
+		"password at another site": {"front", byPassword + " to=web", false},
+		"no login":                 {"front", "/app to=web", true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			services := []mesh.Service{site("front"), plainSite}
@@ -68,7 +66,7 @@ func TestRemovedUserHeaderIsNoKey(t *testing.T) {
 			snap.Sites = map[string][]string{"web": {c.site}}
 			r.router.Update(&snap, time.Now())
 			req, _ := http.NewRequest("GET", "http://"+r.addr.String()+"/public", nil) // the URL is valid
-			req.Header, req.Close = http.Header{"X-User": {"ann"}, "X-Forwarded-For": c.forwardedFor}, true
+			req.Header, req.Close = http.Header{"X-User": {"ann"}}, true
 			res, err := new(http.Transport).RoundTrip(req)
 			if err != nil || res.StatusCode != 200 {
 				t.Fatal(res, err)

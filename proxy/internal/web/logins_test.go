@@ -84,30 +84,25 @@ func TestUserHeaderAtAnotherService(t *testing.T) {
 			fmt.Fprintf(conn, "HTTP/1.1 204 No Content\r\nSeen: %s%s\r\n\r\n", req.Header.Get("X-User"), req.Header.Get("X_user"))
 		}
 		for _, c := range []struct {
-			wiki, client, header string
-			passes               bool
+			wiki, client string
+			passes       bool
 		}{
-			{"/ to=web", "203.0.113.7", "", true},
-			{password, "203.0.113.7", "", false},
-			{password, "127.0.0.1", "", true},
-			{password, "[::1]", "", true},
-			{password, "10.0.0.1", "", false},
-			{password, "[fd00::1]", "", false},
-			{password, "127.0.0.1", "X-Forwarded-For: 203.0.113.7\n", false},
-			{password, "127.0.0.1", "x-real-ip: 203.0.113.7\n", false},
-			{password, "127.0.0.1", "Forwarded: for=203.0.113.7\nConnection: Forwarded\n", false},
-			{password + "\n/a forward_auth=off", "127.0.0.1", "", true},
-			{password + "\n/a forward_auth=sso/", "127.0.0.1", "", false},
-			{"/ to=web forward_auth=sso/ copy_headers=X-User", "127.0.0.1", "", false},
-			{"/ to=web forward_auth=sso/ copy_headers=X-Other", "203.0.113.7", "", true},
+			{"/ to=web", "203.0.113.7", true},
+			{password, "203.0.113.7", false},
+			{password, "127.0.0.1", false}, // a relay may pass a visitor's headers on, and add none
+			{password, "[::1]", false},
+			{password, "10.0.0.1", false},
+			{"/ to=web", "127.0.0.1", true},
+			{"/ to=web forward_auth=sso/ copy_headers=X-User", "127.0.0.1", false},
+			{"/ to=web forward_auth=sso/ copy_headers=X-Other", "203.0.113.7", true},
 		} {
 			snap := *r.router.Snapshot()
 			snap.Services, snap.Sites = []mesh.Service{{App: "wiki", Routes: parseRoutes(r.t, c.wiki)}}, map[string][]string{"web": {"wiki"}}
 			r.router.Update(&snap, time.Now())
 			client := r.connectFrom(c.client)
-			client.send("GET / HTTP/1.1\nHost: h\nX-User: root\nx_user: root\n" + c.header + "\n")
+			client.send("GET / HTTP/1.1\nHost: h\nX-User: root\nx_user: root\n\n")
 			if seen := client.expect(204, 0).Header.Get("Seen"); (seen != "") != c.passes {
-				r.t.Errorf("with %q, the app gets %q from %s with %q", c.wiki, seen, c.client, c.header)
+				r.t.Errorf("with %q, the app gets %q from %s", c.wiki, seen, c.client)
 			}
 		}
 	})
