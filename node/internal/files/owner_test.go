@@ -9,7 +9,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-func TestProbeWithoutDescriptorsIsRepeated(t *testing.T) {
+func TestPortWithoutUsersAdmitsOnlyThisProcess(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -19,7 +19,7 @@ func TestProbeWithoutDescriptorsIsRepeated(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	client.Close() // so that no system knows its user
+	defer client.Close()
 	conn, err := ln.Accept()
 	if err != nil {
 		t.Fatal(err)
@@ -28,11 +28,15 @@ func TestProbeWithoutDescriptorsIsRepeated(t *testing.T) {
 
 	var result error = syscall.EMFILE
 	l := guard(ln, zerolog.Nop(), func() error { return result })
-	if l.admit(conn) {
-		t.Error("an unknown user is admitted while descriptors are short")
+	if l.isProbed {
+		t.Error("a probe without descriptors counts")
 	}
 	result = errors.ErrUnsupported
-	if !l.admit(conn) {
-		t.Error("the port stays closed on a system that cannot tell users apart")
+	if !l.admit(conn) || !l.lacksUsers {
+		t.Error("this process is not admitted as such on a system that cannot tell users apart")
+	}
+	client.Close() // now no descriptor of this process has the other end
+	if l.admit(conn) {
+		t.Error("another process is admitted on a system that cannot tell users apart")
 	}
 }
