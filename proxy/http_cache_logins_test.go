@@ -78,6 +78,11 @@ func TestNoVisitorGetsTheAnswerOfAnother(t *testing.T) {
 }
 
 func TestStrangerHasNothingOfTheVisitor(t *testing.T) {
+	t.Run("trusted forwarder", func(t *testing.T) { testStrangerHasNothingOfTheVisitor(t, loopback) })
+	t.Run("unknown relay", func(t *testing.T) { testStrangerHasNothingOfTheVisitor(t, nil) })
+}
+
+func testStrangerHasNothingOfTheVisitor(t *testing.T, forwarders []netip.Prefix) {
 	ln, requests := listen(t), make(chan string, 3)
 	defer ln.Close()
 	go func() {
@@ -92,7 +97,7 @@ func TestStrangerHasNothingOfTheVisitor(t *testing.T) {
 		}
 	}()
 	s := setup{quiet: true, targets: []target{{id: "a", app: "web", addr: netip.MustParseAddrPort(ln.Addr().String()), out: mesh.ProxyV1}},
-		Forwarders: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}}
+		Forwarders: forwarders}
 	r := startSites(t, s, cachingService(t, `/ request_header="X-Client: at {client}" request_header=X-Client:second request_header="X-Site: key"`))
 	defer r.awaitBackground(t)
 	b := r.browser(t, "HTTP/2.0")

@@ -40,7 +40,8 @@ func TestAppGetsTheTrueClient(t *testing.T) {
 					forged = append(forged, name, "forged")
 				}
 				got := r.browser(t, proto).get(t, "/", append(forged, "X-Real-Ips", "kept")...)
-				for _, want := range []string{"Host: web.example", "X-Forwarded-For: 127.0.0.1", "X-Real-Ip: 127.0.0.1", "X-Forwarded-Proto: https", "X-Forwarded-Host: web.example",
+				// A loopback address with such headers is a relay, so the app does not get it.
+				for _, want := range []string{"Host: web.example", "X-Forwarded-For: 192.88.99.253", "X-Real-Ip: 192.88.99.253", "X-Forwarded-Proto: https", "X-Forwarded-Host: web.example",
 					"Edgeproxy-Country: DE", "Edgeproxy-Pop: aa-test", "X-Request-Id: " + got.header.Get("X-Request-Id"), "X-Real-Ips: kept"} {
 					got.expect(t, 200, "\n"+want+"\r\n")
 				}
@@ -149,7 +150,7 @@ func TestTrustedForwarderNamesTheClient(t *testing.T) {
 
 func TestClientCannotForgeTheAddressHeadersOfCDNs(t *testing.T) {
 	names := []string{"True-Client-Ip", "Cf-Connecting-Ip", "Fastly-Client-Ip", "Fly-Client-Ip", "Client-Ip", "X-Client-Ip", "X-Cluster-Client-Ip", "Cf_connecting_ip"}
-	for client, forwarders := range map[string][]netip.Prefix{"127.0.0.1": nil, "203.0.113.7": loopback} {
+	for client, forwarders := range map[string][]netip.Prefix{"192.88.99.253": nil, "203.0.113.7": loopback} {
 		r := startSites(t, setup{Forwarders: forwarders, targets: []target{webBackend(t, "a", describing)}}, plainSite)
 		for _, name := range names {
 			forged := name + ": 192.0.2.66\n"
@@ -249,6 +250,39 @@ func TestPlainPortServesOnlyServicesThatSaySo(t *testing.T) {
 	r.Configure(Settings{Guard: access.Limits{Deny: loopback}})
 	get("/.well-known/acme-challenge/open", "web.example").expect(t, 200, "the proof")
 	get("/", "web.example").expect(t, 403, "")
+}
+
+func TestPlainPortServesNoSiteWithoutTheProxyHeader(t *testing.T) {
+	for _, impl := range implementations {
+		t.Run(impl.name, func(t *testing.T) {
+			served := site("web")
+			served.ServePlain = true
+			r := startSitesWith(t, impl, setup{Trusted: loopback, Certificates: openChallenge{}, targets: []target{webBackend(t, "a", describing)}})
+			r.server.SetHandler(r.port, redirector{}, served, site("shop"))
+			get := func(proxyHeader, path, host string) answer {
+				return sendRaw(t, r.addr, proxyHeader+"GET "+path+" HTTP/1.1\nX-Forwarded-For: 203.0.113.7\nHost: "+host+"\n\n")
+			}
+			get("PROXY TCP4 198.51.100.1 192.0.2.1 4711 80\n", "/", "web.example").expect(t, 200, "X-Forwarded-For: 198.51.100.1\r")
+			get("PROXY UNKNOWN\n", "/", "web.example").expect(t, 200, "") // as the balancer's own checks send it
+			get("", "/", "shop.example").expect(t, 200, "handler")
+			get("", "/.well-known/acme-challenge/open", "web.example").expect(t, 200, "the proof")
+			refused := func() netip.Addr { return r.server.Requests()["web"].WithoutProxyHeader.Addr }
+			if refused().IsValid() {
+				t.Error("a request that needs no header causes a warning")
+			}
+
+			get("", "/", "web.example").expect(t, 502, "must send a PROXY header")
+			if !refused().IsLoopback() {
+				t.Errorf("the warning names %v", refused())
+			}
+
+			r.Configure(Settings{Trusted: loopback, Forwarders: loopback})
+			get("", "/", "web.example").expect(t, 200, "X-Forwarded-For: 203.0.113.7\r")
+			if refused().IsValid() {
+				t.Error("the warning outlasts its remedy")
+			}
+		})
+	}
 }
 
 func TestAnswerIsUnchanged(t *testing.T) {

@@ -78,7 +78,7 @@ func (p httpPOP) checkFault(t *testing.T, cause string) error {
 	return nil
 }
 
-// TestPort80HasTheRulesOfClients: a PROXY header is optional, and the lists and limits apply to its address.
+// TestPort80HasTheRulesOfClients: a redirect needs no PROXY header, and the lists and limits apply to its address.
 func TestPort80HasTheRulesOfClients(t *testing.T) {
 	needs.Declare(t, needs.Time)
 	harness.EachRelay(t, func(t *testing.T, relay string) {

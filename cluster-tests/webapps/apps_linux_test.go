@@ -22,6 +22,9 @@ var forgedHeaders = []string{
 	"-H", "True-Client-IP: 192.0.2.66", "-H", "CF_Connecting_IP: 192.0.2.66", "-H", "Client-IP: 192.0.2.66",
 }
 
+// forgerAddr is what an app sees for a visitor with forgedHeaders, because visitorAddr is a loopback address, like that of a relay.
+const forgerAddr = "192.88.99.253"
+
 // startDjango returns the address of testdata/shop.py under gunicorn, which keeps idle connections for
 // keepAlive seconds. Without --preload, it would listen before Django can answer, and kill each worker that needs 30 s to load it.
 func startDjango(t *testing.T, keepAlive string) string {
@@ -40,7 +43,7 @@ func TestDjango(t *testing.T) {
 
 	eachProtocol(func(protocol string) {
 		got := s.curl(append([]string{protocol, "--location", "--max-redirs", "1", "http://shop.example.com/?a=1;b=%2F"}, forgedHeaders...)...)
-		if want := `{"url": "https://shop.example.com/?a=1;b=%2F", "client": "` + visitorAddr + `", "body": ""}`; got != want {
+		if want := `{"url": "https://shop.example.com/?a=1;b=%2F", "client": "` + forgerAddr + `", "body": ""}`; got != want {
 			t.Errorf("%s: %s, want %s", protocol, got, want)
 		}
 
@@ -80,9 +83,9 @@ func TestNode(t *testing.T) {
 			t.Fatalf("%s: %v: %s", protocol, err, out)
 		}
 		for name, want := range map[string]string{
-			"host": "www.example.com", "x-forwarded-host": "www.example.com", "x-forwarded-for": visitorAddr, "x-forwarded-proto": "https",
+			"host": "www.example.com", "x-forwarded-host": "www.example.com", "x-forwarded-for": forgerAddr, "x-forwarded-proto": "https",
 			"x-request-id": lines[1], "edgeproxy-pop": s.Node, "accept-encoding": "", "x_forwarded-proto": "", "x-forwarded-ssl": "",
-			"true-client-ip": visitorAddr, "fly-client-ip": "",
+			"true-client-ip": forgerAddr, "fly-client-ip": "",
 		} {
 			if got.Headers[name] != want {
 				t.Errorf("%s: %s is %q, want %q", protocol, name, got.Headers[name], want)

@@ -43,7 +43,7 @@ func NewVisitor(t *testing.T, addr string, http2 bool) Visitor {
 }
 
 // Check returns an error unless the status line, the header Location and the body contain all words. A request
-// with a body is a POST.
+// with a body is a POST. It has X-Forwarded-For, so a POP takes a visitor at a loopback address for a relay.
 func (v Visitor) Check(url, body string, words ...string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), WaitTimeout)
 	defer cancel()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/http"
 	"net/netip"
 	"net/url"
 	"slices"
@@ -22,6 +23,8 @@ import (
 type explainer interface {
 	api.POP
 	ExplainFile(backend, path, opened string) []string
+	explainProxyHeader(client netip.Addr) []string
+	explainIdentity(client netip.Addr, app string, h http.Header) []string
 }
 
 // ExplainURL implements api.POP.
@@ -47,6 +50,9 @@ func explainURL(ctx context.Context, pop explainer, client netip.Addr, address s
 	}
 	site := matches[i]
 	e, err = explainAtSite(ctx, pop, client, u, snap, site.Service, details)
+	if u.Scheme == "http" && len(site.Service.SNI) > 0 && site.Service.ServePlain {
+		e.Conditions = append(e.Conditions, pop.explainProxyHeader(client)...)
+	}
 	for _, other := range matches {
 		if other.Service != site.Service {
 			e.Conditions = append(e.Conditions, fmt.Sprintf("This applies at %s. At %s, the service %s gets the request.", site.Addr, other.Addr, other.Service.App))
@@ -65,6 +71,7 @@ func explainAtSite(ctx context.Context, pop explainer, client netip.Addr, u *url
 	}
 	path, query, _ := strings.Cut(httpmsg.RawTarget(u), "?")
 	way, d := dispatch.Find(snap, s, dispatch.Host(u), path)
+	identity := pop.explainIdentity(client, cmp.Or(d.To, s.App), details.Header)
 	details = detailsAt(details, u, way.Target, &d)
 	if d.To != "" || details.KeyHash != 0 || details.Method != "" {
 		pops := e.POPs
@@ -94,7 +101,7 @@ func explainAtSite(ctx context.Context, pop explainer, client netip.Addr, u *url
 	if e.Answer != "" { // the app of a rule is in maintenance
 		return withAnswer(e, e.Answer), nil
 	}
-	e.Path = path
+	e.Path, e.Conditions = path, append(e.Conditions, identity...)
 	if d.Strip {
 		e.Path = d.AppPath()
 	}

@@ -129,7 +129,7 @@ func (x *outbound) askHome(g *regional.Guest, out *http.Request) (verdict upstre
 
 func (x *outbound) describeGuest(g *regional.Guest, out *http.Request) upstream.GuestRequest {
 	r := upstream.GuestRequest{
-		App: x.choice.Backend.App, MayMove: g.Binding == regional.Preferred, Method: out.Method, Client: x.route.Client, Local: x.client.local,
+		App: x.choice.Backend.App, MayMove: g.Binding == regional.Preferred, Method: out.Method, Client: x.clientForApp(), Local: x.client.local,
 		Waited: x.pickedAt.Sub(x.goal.Since), MaxWait: g.MaxWait(), ConnectTimeout: x.site.connectTimeout(), JobTime: x.site.jobTime(x.request),
 		FreesStream: x.site.service.FreeStreams && out.Method == http.MethodGet,
 		MayRepeat:   x.mayLeaveSilent(out),

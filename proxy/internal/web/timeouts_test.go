@@ -69,7 +69,7 @@ func inBubble(t *testing.T, service mesh.Service, through string, test func(*rig
 		router := route.NewRouter(r.affinity)
 		router.Update(snap, time.Now())
 		server := web.NewServer(web.Config{Router: router, Overdue: &overdue.Monitor{Router: router}, Finder: search.NewFinder(router), Dialer: r, Gate: r,
-			Store: spool.NewStore(t.TempDir(), limits, r)}, zerolog.Nop())
+			Guard: access.NewGuard(time.Now()), Store: spool.NewStore(t.TempDir(), limits, r)}, zerolog.Nop())
 		server.Configure(web.Settings{Attempts: 3, IdleTimeout: time.Hour, ClientIdle: 75 * time.Second, BodyTimeout: 30 * time.Second})
 		service.App, service.HTTP = "web", mesh.HTTP1
 		r.server, r.router = server, router

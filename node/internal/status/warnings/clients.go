@@ -22,6 +22,8 @@ var clientKinds = []kind{
 	{id: "check-misleads", severity: advice, local: true, polled: true, find: misleadingBackends},
 	{id: "pages-not-served", severity: advice, local: true, polled: true, find: pagesNotServed},
 	{id: "name-lost", severity: outage, extent: api.Partial, command: "edgeproxy history --since 1h", local: true, polled: true, find: lostNames},
+	{id: "proxy-header-missing", severity: risk, local: true, polled: true, grouped: true, find: missingProxyHeaders},
+	{id: "relay-not-trusted", severity: advice, local: true, polled: true, find: unknownRelays},
 	{id: "pop-full", severity: outage, command: "edgeproxy client list", local: true, polled: true, find: fullPOP},
 	{id: "requests-wait", severity: risk, command: "edgeproxy backend list", local: true, polled: true, grouped: true, find: waitingRequests},
 	{id: "app-overloaded", severity: risk, local: true, polled: true, grouped: true, find: overloadedApps},
