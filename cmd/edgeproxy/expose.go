@@ -58,8 +58,8 @@ machine that has the app. If you repeat it, nothing changes. To take the site
 down, use "service remove APP --with-backends".
 
 By default, a client keeps its backend. With --stateless, the POPs choose one
-for each request, and repeat a failed or late GET at another one. This flag
-also changes a site that exists, for all its machines.
+for each request, and repeat a GET at another one also after an error or a
+delay. For a site that exists, this flag applies to all its machines.
 
 It waits for the first response. If there is none, it names what is missing and
 exits with 1, and the site stays. On a machine that is not set up, it offers to
