@@ -41,7 +41,8 @@ func TestAppGetsTheTrueClient(t *testing.T) {
 				}
 				got := r.browser(t, proto).get(t, "/", append(forged, "X-Real-Ips", "kept")...)
 				// A loopback address with such headers is a relay, so the app does not get it.
-				for _, want := range []string{"Host: web.example", "X-Forwarded-For: 192.88.99.253", "X-Real-Ip: 192.88.99.253", "X-Forwarded-Proto: https", "X-Forwarded-Host: web.example",
+				for _, want := range []string{"Host: web.example", "X-Forwarded-For: 192.88.99.253", "X-Real-Ip: 192.88.99.253",
+					"X-Forwarded-Proto: https", "X-Forwarded-Host: web.example",
 					"Edgeproxy-Country: DE", "Edgeproxy-Pop: aa-test", "X-Request-Id: " + got.header.Get("X-Request-Id"), "X-Real-Ips: kept"} {
 					got.expect(t, 200, "\n"+want+"\r\n")
 				}

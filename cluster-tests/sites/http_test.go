@@ -36,7 +36,8 @@ func TestHTTPServiceFromTheCommandLine(t *testing.T) {
 	api := harness.StartWebApp(t, "api-1", noteCheck)
 	p.MustRun(t, "backend", "add", "web-1", "--app", "web", "--region", "eu", "--addr", harness.StartWebApp(t, "web-1", noteCheck), "--health-check", "http path=/health")
 	p.MustRun(t, "backend", "add", "api-1", "--app", "api", "--region", "eu", "--addr", api, "--health-check", "http path=/health")
-	https.Expect(t, "https://www.example.com/page?secret", "", "HTTP/2.0 200", "web-1 HTTP/1.1 https://www.example.com pop="+p.Node+" for=192.88.99.253") // the visitor sends X-Forwarded-For
+	https.Expect(t, "https://www.example.com/page?secret", "", "HTTP/2.0 200",
+		"web-1 HTTP/1.1 https://www.example.com pop="+p.Node+" for=192.88.99.253") // the visitor sends X-Forwarded-For
 	https.Expect(t, "https://192.0.2.1/", "x", "api-1 HTTP/2.0 https://192.0.2.1", "body=x")
 	p.ExpectLog(t, "request", "/page", "web-1")
 	for _, want := range []string{"HTTP/1.1 https://www.example.com", "HTTP/2.0 https://" + api} {
