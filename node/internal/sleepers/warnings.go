@@ -68,7 +68,7 @@ func (s *Sleepers) KeptAwake() []api.Warning {
 	if apps == nil || silent == nil {
 		return nil
 	}
-	const text = "backends of %s stay awake, because this POP cannot ask %s whether they are in use"
+	const text = "backends of %s stay awake, because they may be in use at POPs that do not answer: %s"
 	w := api.Warning{Text: fmt.Sprintf(text, firstNames(apps), firstNames(silent))}
 	return []api.Warning{w}
 }

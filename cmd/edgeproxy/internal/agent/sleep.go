@@ -115,7 +115,11 @@ func (s *sleeper) awaitEvent(ctx context.Context, steps <-chan api.SleepStep) {
 		s.state.StartEnded(s.start.err)
 		s.awaitedStart = nil
 	case <-s.awaitedStop.done():
-		s.state.StopEnded(s.stop.stopResult())
+		result := s.stop.stopResult()
+		if errors.Is(result, wake.ErrNotNow) {
+			s.log.Info().Dur("again_ms", s.cfg.After).Msg("the stop command has exited with 75, so the backend stays awake")
+		}
+		s.state.StopEnded(result)
 		s.awaitedStop = nil
 	case <-time.After(pause):
 	}

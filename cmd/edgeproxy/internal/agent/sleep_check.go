@@ -48,7 +48,7 @@ func (s *sleeper) check() wake.Check {
 		return s.lastFailure()
 	case s.state.IsAwake():
 		return wake.Passes
-	case s.mayBeHollow(state.Since):
+	case !s.respondsWithoutStart() && s.mayBeHollow(state.Since):
 		return wake.Closed
 	}
 	result, isKnown := s.readiness.check(s.state.IsStarting() || s.state.IsStopping())
@@ -56,6 +56,16 @@ func (s *sleeper) check() wake.Check {
 		return wake.Passes // a slow first response is no sign that it is frozen
 	}
 	return result
+}
+
+// respondsWithoutStart reports whether a backend that the agent has not started passes its HTTP check. Its port is not
+// hollow then, even if it closes idle connections quickly.
+func (s *sleeper) respondsWithoutStart() bool {
+	if s.state.IsStarting() || s.readiness.target.Load() == nil {
+		return false
+	}
+	result, _ := s.readiness.check(false)
+	return result == wake.Passes
 }
 
 // lastFailure returns how the agent's health check has failed. It is safe for concurrent use.
@@ -126,6 +136,8 @@ func (s *sleeper) describeCheck() string {
 	why := s.readiness.whyNot()
 	if state := s.agent.healthState(); !state.Up {
 		why = state.Why
+	} else if s.probe.wasEarly && !s.probe.isSolid {
+		why = "it closes idle connections; give --check http"
 	}
 	if why == "" || !s.hasStartEnded() || s.start.err != nil {
 		return ""

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	maxOutput  = 1 << 10                // bytes of a command's last output that the agent keeps
-	outputTime = 100 * time.Millisecond // for the last output of a command that has failed
+	maxOutput  = 1 << 10     // bytes of a command's last output that the agent keeps
+	outputTime = time.Second // for the last output of a command that has failed
 
 	// exitNotNow is the exit code by which a stop command keeps its backend awake. It is EX_TEMPFAIL of sysexits.h.
 	exitNotNow = 75
