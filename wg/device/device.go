@@ -16,9 +16,10 @@
 //
 //   - Interfaces that this POP has not created are never changed.
 //   - Close removes everything that Open created. If the process is killed only a kernel
-//     interface remains, and the next Open takes it over.
+//     interface and a hub's routing rules remain, and the next Open takes them over.
 //   - A peer that has roamed keeps its endpoint until a change has a new one.
 //   - No sysctl is changed but those of the device's own interface.
+//   - Packets are forwarded only between peers, unless another interface of the machine forwards too.
 //
 // The package does not decide which peers a device has or in which mode it runs, and it
 // stores no keys.
@@ -193,7 +194,8 @@ func (d *Device) SetMTU(mtu int) error {
 }
 
 // Restore repairs the interface if another program has removed these addresses or routes, or has
-// set it down. It reports whether it has changed something.
+// set it down. It reports whether it has changed something. Call it every second: it also notices whether
+// other interfaces forward.
 func (d *Device) Restore(addresses, routes []netip.Prefix) (restored bool, err error) {
 	err = d.whileOpen(func() (err error) {
 		restored, err = d.network.restore(addresses, routes, d.cfg.MTU)
