@@ -127,6 +127,18 @@ func LocalAddrs() []netip.Addr {
 	return all
 }
 
+// LANs returns the networks in which this machine has neighbours: not loopback, and none of a tunnel.
+func LANs() (all []netip.Prefix) {
+	interfaces, _ := net.Interfaces()
+	for _, i := range interfaces {
+		if i.Flags&(net.FlagLoopback|net.FlagPointToPoint) == 0 {
+			addrs, _ := i.Addrs()
+			all = append(all, parsePrefixes(addrs)...)
+		}
+	}
+	return all
+}
+
 // HostHas reports whether an interface has this address, even one that is down. It is cheaper than LocalAddrs. It returns
 // true if it cannot tell.
 func HostHas(a netip.Addr) bool {

@@ -29,7 +29,7 @@ func (t *Table) settingsOf(app string) appSettings {
 // emptyTable returns the table of a new router.
 func emptyTable(est *estimate) *Table {
 	return &Table{Snapshot: &mesh.Snapshot{}, estimate: est, all: &mixedBackends{}, noListener: &mixedBackends{},
-		vacated: map[string]time.Time{}, spreadRows: &spreadRows{workedUntil: map[string]time.Time{}}}
+		vacated: map[string]time.Time{}, namedRows: &namedRows{workedUntil: map[string]time.Time{}}}
 }
 
 // next returns the table for a snapshot whose backends all have a slot. stale has the apps whose backends or verdicts

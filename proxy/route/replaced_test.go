@@ -64,6 +64,21 @@ func TestClientWaitsForARowWithoutReplicas(t *testing.T) {
 	}
 }
 
+func TestClientWaitsForANameThatHasLostItsAddress(t *testing.T) {
+	unresolved := webRow
+	unresolved.Spread = false
+	resolved := unresolved
+	resolved.Addr = netip.MustParseAddrPort("10.0.0.1:80")
+	for _, downFor := range []time.Duration{0, 40 * time.Second} {
+		r := newRouter(snapshot("eu", resolved))
+		r.judge(noon.Add(-time.Hour), false, "web")
+		r.judge(noon.Add(-downFor), downFor > 0, "web")
+		r.Update(withoutReplicas(unresolved), noon)
+		r.expectWaiting(t, webClient, noon.Add(time.Minute-downFor-time.Second), true)
+		r.expectWaiting(t, webClient, noon.Add(time.Minute-downFor), false)
+	}
+}
+
 func TestBrokenReplicasDoNotRenewTheWait(t *testing.T) {
 	farRow := webRow
 	farRow.Through = "region:us"

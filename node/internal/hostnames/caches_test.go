@@ -77,7 +77,7 @@ func TestLookupIsRepeatedForAMissingReplicaWithSessions(t *testing.T) {
 			}, zerolog.Nop())
 			r.answers[name] = answerWith(c.known)
 			r.Apply(&mesh.Snapshot{Backends: mesh.NewBackends(spreadRow("db")), Services: []mesh.Service{c.service}}, &mesh.Snapshot{})
-			r.refresh(t.Context(), name, c.inDoubt)
+			r.refresh(t.Context(), name, c.inDoubt, func() {})
 			if a := r.answer(name); fmt.Sprint(a.addrs) != c.want || a.failure != "" || z.lookups.Load() != c.lookups {
 				t.Errorf("%s: got %+v by %d lookups, want %s by %d", what, a, z.lookups.Load(), c.want, c.lookups)
 			}

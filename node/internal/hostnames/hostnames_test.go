@@ -103,7 +103,7 @@ func TestAnswersInTurn(t *testing.T) {
 		{[]string{name + " 999999 AAAA ::1"}, "[::1]:5432", "", lookupInterval},
 	} {
 		z.records.Store(&step.records)
-		next, _ := r.refresh(t.Context(), name, false)
+		next, _ := r.refresh(t.Context(), name, false, func() {})
 		addr, fault := "", ""
 		if b, ok := r.Apply(snapshotWith(name), &mesh.Snapshot{}).Backend("db"); ok {
 			addr = b.Addr.String()
@@ -124,7 +124,7 @@ func TestBackendKeepsItsAddressUntilTheFirstAnswer(t *testing.T) {
 	if b, ok := r.Apply(snapshotWith(name), inUse).Backend("db"); !ok || b.Addr.String() != "127.0.0.9:5432" {
 		t.Errorf("before the lookup: %+v", b)
 	}
-	r.refresh(t.Context(), name, false)
+	r.refresh(t.Context(), name, false, func() {})
 	if b, ok := r.Apply(snapshotWith(name), inUse).Backend("db"); ok {
 		t.Errorf("after the lookup has failed: %+v", b)
 	}
@@ -160,7 +160,7 @@ func TestBackendTakesTheAddressThatPasses(t *testing.T) {
 		}
 		z.records.Store(&step.records)
 		z.passing.Store(step.passing)
-		r.refresh(t.Context(), name, true)
+		r.refresh(t.Context(), name, true, func() {})
 		_, addrs := r.prune()
 		r.save(addrs)
 		next := New(r.cfg, zerolog.Nop())
@@ -213,7 +213,7 @@ func TestBackendLeavesItsAddressOnlyAfterFall(t *testing.T) {
 		{"none passes", true, "", second, retryInterval, retryInterval},
 	} {
 		z.passing.Store(step.passing)
-		if pause, minPause := r.refresh(t.Context(), name, step.inDoubt); addrIn(r) != step.want || pause != step.pause || minPause != step.minPause {
+		if pause, minPause := r.refresh(t.Context(), name, step.inDoubt, func() {}); addrIn(r) != step.want || pause != step.pause || minPause != step.minPause {
 			t.Errorf("%+v: got %s, next in %s to %s", step, addrIn(r), minPause, pause)
 		}
 	}
@@ -241,10 +241,10 @@ func TestServerThatCannotAnswerForIPv6(t *testing.T) {
 		var z zone
 		r := newResolver(t, &z)
 		z.records.Store(&[]string{name + " 5 " + c.before})
-		r.refresh(t.Context(), name, false)
+		r.refresh(t.Context(), name, false, func() {})
 		z.forIPv6.Store(c.how)
 		z.records.Store(&[]string{name + " 5 A 127.0.0.2"})
-		if r.refresh(t.Context(), name, false); addrIn(r) != c.want {
+		if r.refresh(t.Context(), name, false, func() {}); addrIn(r) != c.want {
 			t.Errorf("%+v: got %q", c, addrIn(r))
 		}
 	}

@@ -5,16 +5,13 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 const (
 	maxReplicas = 256 // of a row
-	goneAfter   = 3   // answers "no such host" in a row, after which a name has no replicas
-
-	awaitedFor = time.Minute // after the last replica has left; package route lets clients wait for as long
+	goneAfter   = 3   // answers "no such host" in a row, after which a name has no replicas, and no containers
 )
 
 // ofReplicas returns the answer with the addresses that count for a row that spreads. They have one family, so that
@@ -37,12 +34,6 @@ func (r *Resolver) onlySpreads(name string) bool {
 
 // spreadsClients reports whether a row spreads, and is in use.
 func spreadsClients(row mesh.Backend) bool { return row.Spread && row.Routable() }
-
-// awaitsReplicas reports whether clients may be waiting for a name to get replicas again. No failed connect hurries
-// its lookups then.
-func (r *Resolver) awaitsReplicas(name string, a answer) bool {
-	return time.Since(a.emptiedAt) < awaitedFor && slices.ContainsFunc(r.rowsOf(name), spreadsClients)
-}
 
 // learnFarLocked fills r.far from the ids that other POPs report.
 func (r *Resolver) learnFarLocked() {

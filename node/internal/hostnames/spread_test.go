@@ -81,7 +81,7 @@ func TestReplicasEndWithTheirName(t *testing.T) {
 		want    string
 	}{{found, all}, {denied, all}, {nil, all}, {denied, all}, {denied, all}, {denied, none}, {nil, none}, {found, all}} {
 		z.records.Store(&step.records)
-		r.refresh(t.Context(), name, false)
+		r.refresh(t.Context(), name, false, func() {})
 		if got := idsOf(applyRows(r, spreadRow("db"), plain)); got != step.want {
 			t.Errorf("step %d: got %s, want %s", i, got, step.want)
 		}
@@ -89,7 +89,7 @@ func TestReplicasEndWithTheirName(t *testing.T) {
 	applyRows(r, spreadRow("db"))
 	z.records.Store(&denied)
 	for range goneAfter {
-		r.refresh(t.Context(), name, false)
+		r.refresh(t.Context(), name, false, func() {})
 	}
 	if _, saved := r.prune(); len(saved) > 0 {
 		t.Errorf("a restart would bring back %v", saved)
@@ -104,9 +104,9 @@ func TestEmptiedNameIsLookedUpOftenForAMinute(t *testing.T) {
 		t.Helper()
 		applyRows(r, row)
 		for range goneAfter {
-			r.refresh(t.Context(), name, false)
+			r.refresh(t.Context(), name, false, func() {})
 		}
-		if got, _ := r.refresh(t.Context(), name, false); got != want || len(r.Faults()) != faults {
+		if got, _ := r.refresh(t.Context(), name, false, func() {}); got != want || len(r.Faults()) != faults {
 			t.Errorf("%s: next lookup in %v, faults %v; want %v and %d", state, got, r.Faults(), want, faults)
 		}
 	}
