@@ -17,6 +17,11 @@ func Spreads(b *Backend) bool {
 	return b.Spread && b.Host != "" && !b.Addr.IsValid() && !b.Deleted
 }
 
+// IsUnresolved reports whether the backend is in use, and this POP has no address for its host name.
+func (b *Backend) IsUnresolved() bool {
+	return b.Host != "" && !b.Addr.IsValid() && b.Through == "" && b.Routable()
+}
+
 // ReplicaID returns the id of a row's replica.
 func ReplicaID(row string, addr netip.Addr) string { return row + "@" + addr.String() }
 

@@ -3,6 +3,7 @@ package backends
 import (
 	"fmt"
 	"net"
+	"net/http"
 	"net/netip"
 	"os/exec"
 	"path/filepath"
@@ -198,4 +199,33 @@ func TestSearchList(t *testing.T) {
 	})
 	server.addr.Store("gone")
 	harness.WaitForWarning(t, p, true, "cannot resolve six.test, still using ::1: no such host")
+}
+
+// TestUnresolvedBackendSaysWhy: an operator finds the reason in status, in explain and in the cause of a request.
+func TestUnresolvedBackendSaysWhy(t *testing.T) {
+	needs.Declare(t, needs.Root)
+	server, m := startOneNameDNS(t), harness.PlanMesh(t, 1)
+	p, listen := m.POPs[0], harness.FreeAddress(t)
+	server.useFor(t, p)
+	server.addr.Store("gone")
+	m.Start(t)
+	p.MustRun(t, "service", "add", "web", "--listen", listen, "--mode", "tcp", "--http")
+	p.MustRun(t, "backend", "add", "web", "--app", "web", "--region", "sa", "--addr", "db:3000")
+	const why = "cannot resolve db, so its backends get no clients: no such host"
+	harness.WaitForWarning(t, p, true, why)
+	harness.Eventually(t, harness.WaitTimeout, func() error {
+		if res, err := http.Get("http://" + listen); err == nil {
+			res.Body.Close()
+		}
+		for command, words := range map[string][]string{
+			"status":                    {"no backend whose host name has an address", "the host name of a backend has no address"},
+			"explain 8.8.8.8 --app web": {"cannot be served", "unresolved", why},
+			"requests --json":           {"no server of the app is available: " + why},
+		} {
+			if _, out, errs := p.Run(t, strings.Fields(command)...); !harness.ContainsAll(out, words) {
+				return fmt.Errorf("%s: want %q in %s%s", command, words, out, errs)
+			}
+		}
+		return nil
+	})
 }

@@ -51,7 +51,9 @@ func (a *Admin) ExplainRequest(_ context.Context, client netip.Addr, app string,
 	}
 	avoided := a.avoidedBackends()
 	for i := range e.Candidates {
-		if c := &e.Candidates[i]; c.Excluded != route.Included {
+		if c := &e.Candidates[i]; c.Excluded == route.Unresolved {
+			_, c.Why, _ = a.router.Snapshot().LeftOut(c.ID)
+		} else if c.Excluded != route.Included {
 			b, _ := a.router.Snapshot().Backend(c.ID)
 			c.Why = a.exclusionReason(c.Excluded, b, now)
 		} else {

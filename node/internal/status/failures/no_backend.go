@@ -14,21 +14,23 @@ import (
 
 // The values of Failure.Detail for clients that find no backend. They pass between POPs.
 const (
-	backendsFull    = "full"
-	backendsDown    = "down"
-	backendsDrained = "drained"
-	backendsMixed   = "mixed"
-	backendsAsleep  = "asleep"
-	backendsMissing = "missing"
+	backendsFull       = "full"
+	backendsDown       = "down"
+	backendsDrained    = "drained"
+	backendsMixed      = "mixed"
+	backendsAsleep     = "asleep"
+	backendsMissing    = "missing"
+	backendsUnresolved = "unresolved"
 )
 
 var detailCauses = map[string]string{
-	backendsFull:    "all working backends are full (--hard)",
-	backendsDown:    "all backends are down",
-	backendsDrained: "all backends are drained or disabled",
-	backendsMixed:   "some backends are down, and the others are drained or disabled",
-	backendsAsleep:  "no sleeping backend has started within the queue timeout",
-	backendsMissing: "the app has no backend",
+	backendsFull:       "all working backends are full (--hard)",
+	backendsDown:       "all backends are down",
+	backendsDrained:    "all backends are drained or disabled",
+	backendsMixed:      "some backends are down, and the others are drained or disabled",
+	backendsAsleep:     "no sleeping backend has started within the queue timeout",
+	backendsMissing:    "the app has no backend",
+	backendsUnresolved: "the host name of a backend has no address",
 }
 
 // Cause explains the failure to people.
@@ -58,7 +60,7 @@ func (m *Monitor) addDetails(r report, snap *mesh.Snapshot, now time.Time) {
 
 // whyNoBackend returns the present detail for an app, or "" if a new client may find a backend.
 func (m *Monitor) whyNoBackend(app string, snap *mesh.Snapshot, now time.Time) string {
-	var down, drained, sleeps bool
+	var down, drained, sleeps, unresolved bool
 	full, hasRoom := map[string]bool{}, map[string]bool{} // by app
 	service := snap.Service(app)
 	apps := slices.DeleteFunc(service.ServingApps(), func(other string) bool { return dispatch.OnlyByRule(&service, other) })
@@ -67,6 +69,10 @@ func (m *Monitor) whyNoBackend(app string, snap *mesh.Snapshot, now time.Time) s
 		apps = append(apps, slices.DeleteFunc(slices.Collect(snap.Apps(mesh.Existing)), isElsewhere)...)
 	}
 	for b := range snap.OfApp(apps...) {
+		if b.IsUnresolved() {
+			unresolved = true
+			continue
+		}
 		switch _, _, why := m.router.Load(b, now); why {
 		case route.Deleted:
 		case route.Full:
@@ -89,6 +95,8 @@ func (m *Monitor) whyNoBackend(app string, snap *mesh.Snapshot, now time.Time) s
 		return ""
 	case sleeps:
 		return backendsAsleep
+	case unresolved:
+		return backendsUnresolved
 	case down && drained:
 		return backendsMixed
 	case down:

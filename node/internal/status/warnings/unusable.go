@@ -30,6 +30,9 @@ func Unusable(snap *mesh.Snapshot, d DefaultListener, now time.Time) map[string]
 		case first.Cause != "":
 			all[app] = api.Warning{Help: "no-backend", Command: "edgeproxy service show " + shellescape.Quote(e.Site.App),
 				Text: fmt.Sprintf("clients of %s are not served: %s", e.Way, first.Block)}
+		case snap.WhyUnresolved(e.Regular()[0]) != "":
+			all[app] = api.Warning{Help: "no-backend", Command: "edgeproxy backend list", Text: fmt.Sprintf(
+				"app %q has no backend whose host name has an address, so clients of %s are not served", e.Regular()[0], e.place)}
 		default:
 			all[app] = api.Warning{Help: "no-backend", Text: fmt.Sprintf("app %q has no backend in use, so clients of %s are not served; "+
 				"add or enable a backend, or check the app's name", e.Regular()[0], e.place)}
