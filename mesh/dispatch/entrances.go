@@ -95,13 +95,30 @@ func (all Entrances) check(path string) (isRestricted, isOpen bool) {
 			continue
 		}
 		for _, host := range e.hosts {
-			d := e.table.Match(host, requested)
-			leadsThere := cmp.Or(d.To, e.Site.App) == e.FirstTarget() || d.IfMissing == e.FirstTarget()
-			restricts := d.RefusesStrangers() || d.Status >= 400
+			leadsThere, restricts := e.judge(e.table.Match(host, requested))
 			isRestricted, isOpen = isRestricted || restricts, isOpen || leadsThere && !restricts
 		}
 	}
 	return isRestricted, isOpen
+}
+
+// judge reports whether the routes of a request send it on this way, and whether they keep strangers out.
+func (e entrance) judge(d httproute.Decision) (leadsThere, restricts bool) {
+	return cmp.Or(d.To, e.Site.App) == e.FirstTarget() || d.IfMissing == e.FirstTarget(), d.RefusesStrangers() || d.Status >= 400
+}
+
+// AdmitStrangers reports whether any way has no restriction where it begins. A path that a route opens within a
+// restricted app does not count.
+func (all Entrances) AdmitStrangers() bool {
+	for _, e := range all {
+		for _, host := range e.hosts {
+			d := e.table.Match(host, cmp.Or(e.Route.Sample(), "/"))
+			if leadsThere, restricts := e.judge(d); leadsThere && !restricts && d.Opened() == "" {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // requestFor returns the visitor's path that the way turns into a path of the app, if there is one.

@@ -10,6 +10,7 @@ type Served struct {
 	Choice        Choice
 	FromDirectory bool   // the backend is a directory without PHP, so the response is the same for all users
 	NeedsGuard    bool   // an .htaccess admits only some clients
+	UnlessOpened  bool   // with NeedsGuard: a path that is Decision.Opened needs none
 	Fallback      string // the visitor's path of the page that replaces a missing file, or ""
 }
 

@@ -15,7 +15,7 @@ const (
 	// FileClosed in a request has a line for each implied script that must not run for this client.
 	FileClosed = "Edgeproxy-Closed"
 	// FileOpened in a request is an escaped path that admits more clients than the app's top. If it exists, the front
-	// controller must not run.
+	// controller must not run. The allowlist and the password that the top .htaccess has for the whole site do not apply there.
 	FileOpened = "Edgeproxy-Opened"
 	// FileRestricted in a request says that a password or an allowlist keeps strangers away. It is AnyFile or NoFile, or
 	// has a line for each implied file of which that is true. It is left out for NoFile within a process.
@@ -36,3 +36,6 @@ const (
 	FileIndexScript = "index.php"  // of the path's directory, unless that is the top
 	FileFrontScript = "/index.php" // the front controller
 )
+
+// UnlessOpened is the value of FileNeedsGuard if a request with FileOpened may get the response too.
+const UnlessOpened = "unless-opened"

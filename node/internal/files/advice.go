@@ -28,6 +28,9 @@ func (s *Servers) SurveyPHP(ctx context.Context, b *mesh.Backend) (warnings, not
 	ctx, cancel := context.WithTimeout(ctx, surveyTime)
 	defer cancel()
 	found, hasEnded := within(surveyTime+checkTimeout, func() fileserver.Survey { return s.dirOf(b).Survey(ctx) })
+	if why, _ := within(checkTimeout, func() string { return s.whyClosed(b) }); why != "" {
+		warnings = append(warnings, why)
+	}
 	warn := func(text string, names []string) {
 		if len(names) > 0 {
 			warnings = append(warnings, text+": "+human.List(names, maxNamed))
@@ -37,8 +40,14 @@ func (s *Servers) SurveyPHP(ctx context.Context, b *mesh.Backend) (warnings, not
 	warn("the POP does not obey all rules of these files, so what they close may be public; "+ignoredRemedy,
 		withLines(slices.Collect(s.unanswered(b, found.Ignored)), found.Ignored))
 	warn("the POP does not obey all rules of these files, so their directories stay closed as their parents are; Require all granted opens one", found.FailToOpen)
+	hasGuard := func(name string) bool {
+		if name == fileserver.TopHtaccess { // the paths that routes open need none
+			return !s.lacksGuard(b)
+		}
+		return s.hasRoute(b, name)
+	}
 	warn("these files ask for a password or an address, so what they protect gets 404 unless its route has --user, --forward-auth, --client-ca or --allow",
-		slices.DeleteFunc(found.NeedGuard, func(name string) bool { return s.hasRoute(b, name) }))
+		slices.DeleteFunc(found.NeedGuard, hasGuard))
 	warn("these files cannot be read, so they close their directories; use chmod o+r", found.Unreadable)
 	if found.IsPartial || !hasEnded {
 		notes = append(notes, "only a part of "+b.Files+" was searched for links and .htaccess files")
@@ -75,19 +84,44 @@ func (s *Servers) findProblem(p *port) {
 	if b := p.backend.Load(); b.RunsPHP() && !p.findsProblem.Swap(true) {
 		go func() {
 			defer p.findsProblem.Store(false)
-			p.problem.Store(s.dirOf(b).Problem())
+			p.problem.Store(s.problemOf(b))
 			s.refreshIgnored(b)
 		}()
 	}
+}
+
+// problemOf returns why a PHP site loses all pages or some, or nil.
+func (s *Servers) problemOf(b *mesh.Backend) *api.Warning {
+	w := &api.Warning{App: b.App, Subject: b.ID}
+	if why := s.whyClosed(b); why != "" {
+		w.Severity, w.Text = api.Outage, why
+		return w
+	}
+	if problem := s.dirOf(b).Problem(); problem != "" {
+		w.Text = "backend " + b.ID + ": " + problem
+		return w
+	}
+	return nil
+}
+
+// whyClosed returns a sentence if the top .htaccess of a PHP site closes that, or else "".
+func (s *Servers) whyClosed(b *mesh.Backend) string {
+	switch c := s.dirOf(b).ClosedByTop(); {
+	case c.Reason == "":
+	case c.NeedsGuard && !s.lacksGuard(b):
+	case c.IsDenial && s.isAccepted(b, fileserver.TopHtaccess):
+	default:
+		return "backend " + b.ID + " responds with 404: in " + b.Files + ", " + c.Reason
+	}
+	return ""
 }
 
 // PHPProblems returns a warning for each enabled PHP site that loses pages by mistake.
 func (s *Servers) PHPProblems() (all []api.Warning) {
 	for _, p := range s.served.Range {
 		b := p.(*port).backend.Load()
-		problem, _ := p.(*port).problem.Load().(string)
-		if problem != "" && b.RunsPHP() && b.Healthy {
-			all = append(all, api.Warning{App: b.App, Subject: b.ID, Text: "backend " + b.ID + ": " + problem})
+		if problem := p.(*port).problem.Load(); problem != nil && b.RunsPHP() && b.Healthy {
+			all = append(all, *problem)
 		}
 	}
 	slices.SortFunc(all, func(a, b api.Warning) int { return cmp.Compare(a.Subject, b.Subject) })

@@ -75,14 +75,32 @@ func (r *restrictions) of(app string) *appRoutes {
 
 // restrictAll reports whether all sites restrict an escaped path of a backend. implied is a value of httpmsg.FileImplied, or "".
 func (s *Servers) restrictAll(b *mesh.Backend, path, implied string) bool {
-	now := s.restrictionsNow()
 	if implied == httpmsg.FileFrontScript { // the requested path needs the guard
 		implied = ""
 	}
-	rules, all := now.rulesAt(time.Now()), now.of(b.App).entrances
-	public := all.Except(func(app string) bool { return rules.DeniesByDefault(netip.Addr{}, app) })
+	all, public := s.entrancesOf(b)
 	hasAllowlists := len(all) > 0 && len(public) == 0
 	return hasAllowlists || public.Restrict(path+implied)
+}
+
+// entrancesOf returns the ways to a backend, and those of them that no client rule restricts.
+func (s *Servers) entrancesOf(b *mesh.Backend) (all, public dispatch.Entrances) {
+	now := s.restrictionsNow()
+	rules, all := now.rulesAt(time.Now()), now.of(b.App).entrances
+	return all, all.Except(func(app string) bool { return rules.DeniesByDefault(netip.Addr{}, app) })
+}
+
+// lacksGuard reports whether strangers can reach the top of a site.
+func (s *Servers) lacksGuard(b *mesh.Backend) bool {
+	_, public := s.entrancesOf(b)
+	return public.AdmitStrangers()
+}
+
+// isAccepted reports whether php_htaccess_accepted has an .htaccess of a site.
+func (s *Servers) isAccepted(b *mesh.Backend, name string) bool {
+	return slices.ContainsFunc(*s.accepted.Load(), func(accepted string) bool {
+		return strings.HasPrefix(path.Join(b.Files, name)+"/", path.Clean(accepted)+"/")
+	})
 }
 
 // hasRoute reports whether routes restrict the whole directory of an .htaccess of a site.
@@ -104,10 +122,7 @@ func (s *Servers) hasRoute(b *mesh.Backend, name string) bool {
 func (s *Servers) unanswered(b *mesh.Backend, lines map[string]int) iter.Seq[string] {
 	return func(yield func(string) bool) {
 		for _, name := range slices.Sorted(maps.Keys(lines)) {
-			isAccepted := slices.ContainsFunc(*s.accepted.Load(), func(accepted string) bool {
-				return strings.HasPrefix(path.Join(b.Files, name)+"/", path.Clean(accepted)+"/")
-			})
-			if !isAccepted && !s.hasRoute(b, name) && !yield(name) {
+			if !s.isAccepted(b, name) && !s.hasRoute(b, name) && !yield(name) {
 				return
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/files/fileserver"
 	"github.com/edgeproxy/edgeproxy/node/internal/files/php"
@@ -26,7 +27,7 @@ type port struct {
 	backend  atomic.Pointer[mesh.Backend]
 	mayHang  atomic.Bool // the directory is on a network file system
 
-	problem      atomic.Value // the string of fileserver.Dir.Problem
+	problem      atomic.Pointer[api.Warning] // of Servers.problemOf
 	findsProblem atomic.Bool
 }
 

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // Limits of Memory.
@@ -45,6 +47,13 @@ type version struct {
 func versionOf(s *syscall.Stat_t) version {
 	modified, changed := timesOf(s)
 	return version{fileID{uint64(s.Dev), s.Ino}, s.Size, modified, changed}
+}
+
+// versionAt returns the version of a name in a directory. It follows all links.
+func versionAt(dir *handle, name string) (version, error) {
+	var s unix.Stat_t
+	err := unix.Fstatat(dir.fd, "./"+name, &s, 0)
+	return version{fileID{uint64(s.Dev), s.Ino}, s.Size, s.Mtim.Nano(), s.Ctim.Nano()}, err
 }
 
 func (v version) isSettled() bool { return time.Since(time.Unix(0, v.changed)) >= settleTime }

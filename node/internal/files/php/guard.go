@@ -5,6 +5,7 @@ import (
 	"net/url"
 	"slices"
 
+	"github.com/edgeproxy/edgeproxy/node/internal/files/fileserver"
 	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
 )
 
@@ -18,16 +19,23 @@ const (
 	notNeeded guard = iota
 	missing
 	byClientsPOP
+	forWholeSite // byClientsPOP, for fileserver.TopGuard
 	forCheck
 )
 
 // guardOf returns the guard of a request. guardReason is "" if it needs none. implied is a value of httpmsg.FileImplied, or "".
 func (s *Site) guardOf(r *http.Request, guardReason, implied string) guard {
-	switch restricted := r.Header[httpmsg.FileRestricted]; {
+	restricted := r.Header[httpmsg.FileRestricted]
+	isRestricted := slices.Contains(restricted, httpmsg.AnyFile) || slices.Contains(restricted, implied)
+	switch {
 	case guardReason == "":
 		return notNeeded
-	case slices.Contains(restricted, httpmsg.AnyFile), slices.Contains(restricted, implied):
+	case isRestricted && guardReason == fileserver.TopGuard:
+		return forWholeSite
+	case isRestricted:
 		return byClientsPOP
+	case fileserver.IsOpenedByRoute(r, guardReason):
+		return notNeeded
 	case s.isCheck(r):
 		return forCheck
 	}
@@ -50,8 +58,12 @@ func (s *Site) isCheck(r *http.Request) bool {
 // mark keeps caches from serving a response after its guard has gone.
 func (g guard) mark(h http.Header) {
 	switch g {
+	case notNeeded:
+		delete(h, httpmsg.FileNeedsGuard)
 	case byClientsPOP:
 		h.Set(httpmsg.FileNeedsGuard, "1")
+	case forWholeSite:
+		h.Set(httpmsg.FileNeedsGuard, httpmsg.UnlessOpened)
 	case forCheck:
 		h.Set("Cache-Control", "private, no-store")
 		delete(h, httpmsg.FileNeedsGuard)
