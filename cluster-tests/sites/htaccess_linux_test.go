@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"golang.org/x/crypto/bcrypt"
 )
@@ -86,6 +88,47 @@ func TestHtaccessWithAPasswordNeedsAGuard(t *testing.T) {
 	s.awaitRuns(t, "closed", 0)
 }
 
+func TestTopHtaccessWithAnAllowlistIsAnOutageUntilItHasARoute(t *testing.T) {
+	s := startPHPSite(t)
+	awaitOutage := func(want bool) {
+		t.Helper()
+		for _, p := range s.pops {
+			p.WaitFor(t, func() error {
+				all := p.Status(t).Warnings
+				isOutage := func(w api.Warning) bool {
+					return w.Severity == api.Outage && strings.Contains(w.Text, `".htaccess" admits only`)
+				}
+				if slices.ContainsFunc(all, isOutage) != want {
+					return fmt.Errorf("want the outage: %t, got %v", want, all)
+				}
+				return nil
+			})
+		}
+	}
+	writeFiles(t, s.dir+"/1", map[string]string{".htaccess": "Require ip 192.0.2.0/24"})
+	s.run(t, "route set web / --response-header Cache-Control:public,max-age=600")
+	awaitOutage(true)
+	s.expect(t, "GET /page?closed Edgeproxy-Opened:/page", "status 404")
+
+	s.run(t, "route set web / --allow 192.0.2.0/24")
+	awaitOutage(false)
+	for _, p := range s.pops {
+		awaitResponse(t, p, "GET /a.css"+fromOffice, "; hit")
+	}
+	s.run(t, "route set web /a.css --force --allow off")
+	s.run(t, "route set web /up --force --allow off")
+	s.run(t, "route set web /hook --to web --force --allow off")
+	s.expect(t, "GET /a.css", "a style")
+	s.expect(t, "GET /up/a.png", "status 200", "!Edgeproxy-Needs")
+	s.expect(t, "POST /hook", "SCRIPT_NAME=/index.php;")
+	s.expect(t, "GET /page?closed", "status 403")
+	if _, _, survey := s.near.Run(t, "backend", "set", "web-1", "--php", "unix:"+s.dir+"/fpm"); strings.Contains(survey, `.htaccess`) {
+		t.Errorf("with a guard, backend set says %s", survey)
+	}
+	awaitOutage(false)
+	s.awaitRuns(t, "closed", 0)
+}
+
 func expectLogin(t *testing.T, p *harness.POP, path string) {
 	t.Helper()
 	res, err := http.Get("http://ann:secret@" + p.Listen + path)
@@ -127,7 +170,7 @@ func TestStatusNamesAnHtaccessThatIsNotObeyed(t *testing.T) {
 			})
 		}
 	}
-	writeFiles(t, s.dir+"/1", map[string]string{"docs/.htaccess": "RewriteEngine On\nRewriteRule . - [G]"})
+	writeFiles(t, s.dir+"/1", map[string]string{"docs/.htaccess": "RewriteEngine On\nRewriteRule ^old$ new"})
 	awaitAdvice(false, s.near)
 	expectResponse(t, s.far, "GET /docs/", "a manual")
 	awaitAdvice(true, s.pops...)

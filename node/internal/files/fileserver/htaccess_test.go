@@ -70,8 +70,8 @@ func TestHtaccessIsParsedOnce(t *testing.T) {
 
 func TestPatternsCountAgainstTheLimitOfParsedFiles(t *testing.T) {
 	var parsed parsedFiles
-	for i := range 40 {
-		parsed.parserOf(fmt.Sprintf("<FilesMatch %d%s>\n</FilesMatch>", i, strings.Repeat("a{500}", 3)))()
+	for i := range 120 {
+		parsed.parserOf(fmt.Appendf(nil, "<FilesMatch %d%s>\n</FilesMatch>", i, strings.Repeat("a{500}", 3)))()
 		held := 0
 		for _, parse := range parsed.byText {
 			held += parse().Size()
@@ -80,7 +80,7 @@ func TestPatternsCountAgainstTheLimitOfParsedFiles(t *testing.T) {
 			t.Fatalf("%d files hold %d bytes", len(parsed.byText), held)
 		}
 	}
-	if len(parsed.byText) > 30 {
+	if len(parsed.byText) > 100 {
 		t.Errorf("%d files of 500 KB are kept", len(parsed.byText))
 	}
 }
@@ -95,5 +95,23 @@ func TestNewIgnoredFileEvictsOneThatIsNotNamed(t *testing.T) {
 		if lines := f.lines["site"]; lines[name] != 2 || lines["named"] != 1 || len(lines) != min(i+2, maxIgnored) {
 			t.Fatalf("file %d has the line %d, the named one %d, and %d are kept", i, lines[name], lines["named"], len(lines))
 		}
+	}
+}
+
+func TestVerdictsAreRememberedWithinALimit(t *testing.T) {
+	var parsed parsedFiles
+	open := pathRules{}.with(TopHtaccess, htaccess.Parse(""))
+	for i := range maxVerdicts + 1 {
+		parsed.verdictOf(open, lookup{base: fmt.Sprint(i)})
+	}
+	if len(parsed.verdicts) > maxVerdicts {
+		t.Errorf("%d verdicts are kept", len(parsed.verdicts))
+	}
+	parsed.verdicts[lookup{}] = knownVerdict{verdict{guardReason: "remembered"}, open}
+	if got := parsed.verdictOf(open, lookup{}); got.guardReason != "remembered" {
+		t.Errorf("with the same file, the verdict is %+v", got)
+	}
+	if got := parsed.verdictOf(pathRules{}.with(TopHtaccess, htaccess.Parse("Require all denied")), lookup{}); got.err == nil {
+		t.Errorf("with another file, the verdict is %+v", got)
 	}
 }

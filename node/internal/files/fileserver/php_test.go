@@ -55,7 +55,6 @@ func TestChangedHtaccessAppliesAtOnce(t *testing.T) {
 
 func TestHtaccessClosesTheRequestedPathBelowTheTop(t *testing.T) {
 	d := phpSite(tree(t, "srv/site/index.php", "srv/site/data/index.php", "srv/site/data/a/index.html", "srv/site/media -> data/a"))
-	writeHtaccess(t, d.Path, denial)
 	writeHtaccess(t, d.Path+"/data", denial)
 	const closed = `404 "data/.htaccess" denies it`
 	expectResults(t, d, map[string]string{"/data/": closed, "/data/index.php/x": closed, "//d%61ta/a/": closed,
@@ -69,7 +68,7 @@ func TestFrontControllerGetsTheRulesOfTheRequestedPath(t *testing.T) {
 	writeHtaccess(t, d.Path+"/admin", "Require valid-user\n<Files *.json>\n"+denial+"</Files>\n<Files login>\nRequire all granted\n</Files>")
 	writeHtaccess(t, d.Path+"/api", "<Files keys>\nRequire local\n</Files>")
 	writeHtaccess(t, d.Path+"/vendor", denial+"php_flag engine off")
-	writeHtaccess(t, d.Path+"/sub", "RewriteRule ^secret - [F]")
+	writeHtaccess(t, d.Path+"/sub", "Deny from 192.0.2.1")
 	d.WhyHidden(httptest.NewRequest("GET", "/sub/x", nil), nil)
 	if got := d.Ignored(); len(got) > 0 {
 		t.Errorf("an explanation has noted %v", got)
@@ -86,6 +85,67 @@ func TestFrontControllerGetsTheRulesOfTheRequestedPath(t *testing.T) {
 	expectResults(t, d, map[string]string{"/admin/users": open})
 }
 
+func TestTopHtaccessAppliesToFilesScriptsAndMissingPaths(t *testing.T) {
+	d := phpSite(tree(t, "srv/site/index.php", "srv/site/login.php", "srv/site/api.php", "srv/site/a.sql", "srv/site/a.css",
+		"srv/site/cron/index.php", "srv/site/vendor/x"))
+	writeHtaccess(t, d.Path, "RewriteEngine On\nRewriteRule ^(cron/|api.php/keys|$) - [F]\nRewriteRule \\.bak$ - [F]\nRemoveHandler .php\n"+
+		"<Files *.sql>\n"+denial+"</Files>\n<Files login.php>\nRequire local\n</Files>")
+	writeHtaccess(t, d.Path+"/vendor", denial)
+	const byRewrite, open = `404 ".htaccess" denies it in line`, "runs /index.php; for all"
+	expectResults(t, d, map[string]string{"/a.css": "200", "/a.sql": `404 ".htaccess" denies it;`, "/login.php/x": `".htaccess" admits only`,
+		"/": byRewrite, "/cron/": byRewrite, "//cr%6fn/missing": byRewrite, "/api.php/keys": byRewrite, "/a/" + strings.Repeat("a", 5000) + ".bak": byRewrite,
+		"/api.php/users": "runs /api.php; for all", "/page": open, "/vendor/login": open, "/missing.sql": open})
+}
+
+func TestOpenedPathLiftsOnlyTheGuardOfTheWholeSite(t *testing.T) {
+	d := phpSite(tree(t, "srv/site/index.php", "srv/site/a.css", "srv/site/login.php", "srv/site/staff/a.css"))
+	writeHtaccess(t, d.Path, "Require ip 192.0.2.1\n<Files login.php>\nRequire valid-user\n</Files>")
+	writeHtaccess(t, d.Path+"/staff", "Deny from all\nAllow from 192.0.2.2")
+	for path, isLifted := range map[string]bool{"/a.css": true, "/hook": true, "/login.php": false, "/staff/a.css": false, "/staff/hook": false} {
+		r, hasNoGuard := httptest.NewRequest("GET", path, nil), func(string) bool { return false }
+		before := d.WhyHidden(r, hasNoGuard)
+		r.Header.Set(httpmsg.FileOpened, path)
+		if after := d.WhyHidden(r, hasNoGuard); before == "" || isLifted != (after == "") {
+			t.Errorf("%s is hidden because %q, and with the route because %q", path, before, after)
+		}
+	}
+}
+
+func TestTopHtaccessClosesTheSite(t *testing.T) {
+	app, pictures := phpSite(tree(t, "srv/site/index.php")), phpSite(tree(t, "srv/site/a.png"))
+	const onlyPictures = denial + "<Files *.png>\nRequire all granted\n</Files>"
+	for _, c := range []struct {
+		site       fileserver.Dir
+		text, want string
+	}{
+		{app, "<Files login.php>\nRequire valid-user\n</Files>", "{ false false}"},
+		{app, "Require valid-user", "--allow true false}"},
+		{app, onlyPictures, "rules) false true}"},
+		{app, strings.Repeat("\n", 1<<20+1), "1 MB false false}"},
+		{pictures, onlyPictures, "{ false false}"},
+		{pictures, denial, "rules) false true}"},
+	} {
+		writeHtaccess(t, c.site.Path, c.text)
+		if got := fmt.Sprint(c.site.ClosedByTop()); !strings.HasSuffix(got, c.want) {
+			t.Errorf("%.60q: got %s, want %s", c.text, got, c.want)
+		}
+	}
+}
+
+func TestUploadsDoNotRun(t *testing.T) {
+	d := phpSite(tree(t, "srv/site/a/Uploads/b/x.php", "srv/site/a/Uploads/own.php", "srv/site/media -> a/Uploads", "srv/site/store/x.php",
+		"srv/site/uploads -> store", "srv/site/images/index.php", "srv/site/images/a.png"))
+	writeHtaccess(t, d.Path+"/images", "php_flag engine off")
+	if os.Geteuid() == 0 {
+		must(t, os.Chown(d.Path+"/a/Uploads/b/x.php", 33, 33))
+		must(t, os.Chown(d.Path+"/store/x.php", 33, 33))
+		expectResults(t, d, map[string]string{"/a/Uploads/own.php": "runs"})
+	}
+	const foreign, off = "404 a script below a directory named uploads", `404 "images/.htaccess" turns PHP off in line 1`
+	expectResults(t, d, map[string]string{"/a/Uploads/b/x.php/y": foreign, "/media/b/x.php": foreign, "/uploads/x.php": foreign, "/store/x.php": "runs",
+		"/images/": off, "/images/index.php/x": off, "/images/a.png": "200"})
+}
+
 func TestDeniedIndexScriptLeavesTheIndexPage(t *testing.T) {
 	d := phpSite(tree(t, "srv/site/a/index.php", "srv/site/a/index.html", "srv/site/a/b/index.php"))
 	writeHtaccess(t, d.Path+"/a", "<Files *.php>\n"+denial+"</Files>")
@@ -94,7 +154,7 @@ func TestDeniedIndexScriptLeavesTheIndexPage(t *testing.T) {
 
 func TestUnreadableHtaccessIsAProblemUntilItIsMended(t *testing.T) {
 	d := phpSite(tree(t, "srv/site/a/x"))
-	writeHtaccess(t, d.Path+"/a", strings.Repeat("\n", 65<<10)) // root ignores permissions
+	writeHtaccess(t, d.Path+"/a", strings.Repeat("\n", 1<<20+1)) // root ignores permissions
 	expectResults(t, d, map[string]string{"/a/x": `404 "a/.htaccess" cannot be read`})
 	before := d.Problem()
 	writeHtaccess(t, d.Path+"/a", "")
@@ -124,11 +184,11 @@ func TestSurveyNamesRefusedLinksAndIgnoredRules(t *testing.T) {
 	top := tree(t, "code/index.php", "share/office/x", "srv/site/index.php -> @/code/index.php", "srv/site/lib -> @/share",
 		"srv/site/loop -> .", "srv/site/data/out -> @/code", "srv/site/odd/.htaccess/x", "srv/site/data/env/x")
 	d := phpSite(top, top+"/share")
-	writeHtaccess(t, d.Path, denial)
+	writeHtaccess(t, d.Path, "Deny from 192.0.2.1")
 	writeHtaccess(t, d.Path+"/data", denial)
 	writeHtaccess(t, d.Path+"/data/env", "Require env known")
 	writeHtaccess(t, d.Path+"/lib/office", "Require ip 192.0.2.1")
-	want := "{[index.php -> " + top + "/code/index.php] map[.htaccess:0] [lib/office/.htaccess] [data/env/.htaccess:1] [odd/.htaccess] false}"
+	want := "{[index.php -> " + top + "/code/index.php] map[.htaccess:1] [lib/office/.htaccess] [data/env/.htaccess:1] [odd/.htaccess] false}"
 	if got := fmt.Sprint(d.Survey(t.Context())); got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
@@ -142,11 +202,12 @@ func TestSurveyNamesEachHtaccessThatLeavesTooMuchPublic(t *testing.T) {
 	writeHtaccess(t, d.Path+"/closed", "<Files *>\n"+denial+"</Files>")
 	const inOpen, inClosed, grant = "a/.htaccess", "closed/deep/a/.htaccess", "<Files logo.png>\nRequire all granted\n</Files>\n"
 	for text, want := range map[string]string{
-		denial + grant:            "",
-		grant + "SetHandler None": inOpen + " " + inClosed,
-		"RemoveHandler .php":      inOpen,
-		"Deny from 192.0.2.1":     inOpen,
-		"ExpiresActive On":        "",
+		denial + grant:             "",
+		grant + "SetHandler other": inOpen + " " + inClosed,
+		"RemoveHandler .php":       "",
+		"RemoveHandler .phtml":     inOpen,
+		"Deny from 192.0.2.1":      inOpen,
+		"ExpiresActive On":         "",
 	} {
 		writeHtaccess(t, d.Path+"/a", text)
 		writeHtaccess(t, d.Path+"/closed/deep/a", text)
@@ -156,8 +217,9 @@ func TestSurveyNamesEachHtaccessThatLeavesTooMuchPublic(t *testing.T) {
 	}
 }
 
-func TestSurveyNamesTheTopOnlyIfItRestricts(t *testing.T) {
+func TestSurveyWithoutHtaccessNamesOnlyAFileThatRestricts(t *testing.T) {
 	d := phpSite(tree(t, "srv/site/index.php"))
+	d.Access = d.Access.ForPHP(nil, false)
 	for text, want := range map[string]int{
 		"RewriteEngine On\nRewriteRule . /index.php [L]": 0,
 		"RewriteRule ^vendor/ - [L,F]":                   1,

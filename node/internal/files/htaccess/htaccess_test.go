@@ -15,10 +15,10 @@ const (
 	lookAhead = "<FilesMatch ^(?!b)>\n"
 )
 
-// pathOf parses the files of a text, which | separates.
+// pathOf parses the files of a text, which | separates. ¦ stands for that character in a pattern.
 func pathOf(texts string) (path htaccess.Path) {
 	for text := range strings.SplitSeq(texts, "|") {
-		path = append(path, htaccess.Parse(text))
+		path = append(path, htaccess.Parse(strings.ReplaceAll(text, "¦", "|")))
 	}
 	return path
 }
@@ -43,7 +43,8 @@ func TestDecide(t *testing.T) {
 		{"Deny from 192.0.2.1", htaccess.NotUnderstood, 0},
 		{"Require not ip 192.0.2.1", htaccess.NotUnderstood, 0},
 		{"Options -Indexes -FollowSymLinks", htaccess.NotUnderstood, 0},
-		{"AddType text/plain .php", htaccess.NotUnderstood, 0},
+		{"AddType application/x-httpd-php .txt", htaccess.NotUnderstood, 0},
+		{"<FilesMatch ^x(?!y)¦txt$>\n" + denial + "</FilesMatch>", htaccess.Closed, 0},
 		{"<IfVersion < 2.4>\nphp_flag engine off\n</IfVersion>", htaccess.Open, 0},
 		{"Options Indexes", htaccess.NotUnderstood, 0},
 		{"Options Indexes FollowSymLinks\nOptions +Indexes", htaccess.Open, 0},
