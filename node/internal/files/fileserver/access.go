@@ -187,7 +187,7 @@ func (a *Access) checkFile(dir, file *handle) error {
 	case err != nil:
 		return err
 	}
-	return a.checkKind(file)
+	return a.checkKind(dir, file)
 }
 
 // topOf returns the directory in which a file must lie. A link of a PHP site may lead into php_link_roots.
@@ -203,12 +203,14 @@ func (a *Access) topOf(dir, file *handle) string {
 }
 
 // checkKind returns errDirectory or errPrivate, unless a file is regular and not the POP's own.
-func (a *Access) checkKind(file *handle) error {
+func (a *Access) checkKind(dir, file *handle) error {
 	switch {
 	case file.info.IsDir():
 		return errDirectory
 	case !file.info.Mode().IsRegular() || a.isPrivate(file.info):
 		return errPrivate
+	case filepath.Dir(file.path) == dir.path: // openDir has checked it
+		return nil
 	}
 	if parent, err := os.Stat(filepath.Dir(file.path)); err != nil || a.isPrivate(parent) { // mounted below dir
 		return errPrivate

@@ -16,8 +16,9 @@ type handle struct {
 	info fs.FileInfo
 	dir  fileID // in which Access.find has found it
 
-	runsPHP     bool   // it is the top of a PHP site
-	guardReason string // see Dir.checkHtaccess
+	runsPHP     bool       // it is the top of a PHP site
+	guardReason string     // see Dir.checkHtaccess
+	topRules    *pathRules // of such a top, once Dir.readRules has read them
 }
 
 func (h *handle) contains(file *handle) bool { return containing([]string{h.path}, file.path) != "" }
@@ -44,6 +45,12 @@ func locate(dir *handle, name string) (*handle, error) {
 		return nil, err
 	}
 	return h, nil
+}
+
+// statAt describes a name in a directory. It follows all links, and is cheaper than locate.
+func statAt(dir *handle, name string) (stat unix.Stat_t, err error) {
+	err = unix.Fstatat(dir.fd, "./"+name, &stat, 0)
+	return stat, err
 }
 
 // reopen opens the file for reading.

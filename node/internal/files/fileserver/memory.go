@@ -49,11 +49,8 @@ func versionOf(s *syscall.Stat_t) version {
 	return version{fileID{uint64(s.Dev), s.Ino}, s.Size, modified, changed}
 }
 
-// versionAt returns the version of a name in a directory. It follows all links.
-func versionAt(dir *handle, name string) (version, error) {
-	var s unix.Stat_t
-	err := unix.Fstatat(dir.fd, "./"+name, &s, 0)
-	return version{fileID{uint64(s.Dev), s.Ino}, s.Size, s.Mtim.Nano(), s.Ctim.Nano()}, err
+func versionOfStatAt(s *unix.Stat_t) version {
+	return version{fileID{uint64(s.Dev), s.Ino}, s.Size, s.Mtim.Nano(), s.Ctim.Nano()}
 }
 
 func (v version) isSettled() bool { return time.Since(time.Unix(0, v.changed)) >= settleTime }
