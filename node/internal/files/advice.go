@@ -28,8 +28,9 @@ func (s *Servers) SurveyPHP(ctx context.Context, b *mesh.Backend) (warnings, not
 	ctx, cancel := context.WithTimeout(ctx, surveyTime)
 	defer cancel()
 	found, hasEnded := within(surveyTime+checkTimeout, func() fileserver.Survey { return s.dirOf(b).Survey(ctx) })
-	if why, _ := within(checkTimeout, func() string { return s.whyClosed(b) }); why != "" {
-		warnings = append(warnings, why)
+	whyClosed, _ := within(checkTimeout, func() string { return s.whyClosed(b) })
+	if whyClosed != "" {
+		warnings = append(warnings, whyClosed)
 	}
 	warn := func(text string, names []string) {
 		if len(names) > 0 {
@@ -40,14 +41,14 @@ func (s *Servers) SurveyPHP(ctx context.Context, b *mesh.Backend) (warnings, not
 	warn("the POP does not obey all rules of these files, so what they close may be public; "+ignoredRemedy,
 		withLines(slices.Collect(s.unanswered(b, found.Ignored)), found.Ignored))
 	warn("the POP does not obey all rules of these files, so their directories stay closed as their parents are; Require all granted opens one", found.FailToOpen)
-	hasGuard := func(name string) bool {
-		if name == fileserver.TopHtaccess { // the paths that routes open need none
-			return !s.lacksGuard(b)
+	needsNoWarning := func(name string) bool {
+		if name == fileserver.TopHtaccess { // the paths that routes open need no guard
+			return whyClosed != "" || !s.lacksGuard(b)
 		}
 		return s.hasRoute(b, name)
 	}
 	warn("these files ask for a password or an address, so what they protect gets 404 unless its route has --user, --forward-auth, --client-ca or --allow",
-		slices.DeleteFunc(found.NeedGuard, hasGuard))
+		slices.DeleteFunc(found.NeedGuard, needsNoWarning))
 	warn("these files cannot be read, so they close their directories; use chmod o+r", found.Unreadable)
 	if found.IsPartial || !hasEnded {
 		notes = append(notes, "only a part of "+b.Files+" was searched for links and .htaccess files")

@@ -9,7 +9,8 @@ const phpExtension = ` (.* )?\.?php( |$)`
 var (
 	turnsPHPOff = regexp.MustCompile(`^(php_(admin_)?(flag|value) engine (off|0|false)\b|remove(handler|type)` + phpExtension +
 		`|(sethandler|forcetype) ` + noPHP + `( |$)|add(handler|type) ` + noPHP + phpExtension + `)`)
-	turnsPHPOn = regexp.MustCompile(`^(php_(admin_)?(flag|value) engine (on|1|true)\b|sethandler \S*(php|fcgi)|add(handler|type) \S*(php|fcgi)\S*` + phpExtension + `)`)
+	turnsPHPOn = regexp.MustCompile(`^(php_(admin_)?(flag|value) engine (on|1|true)\b` +
+		`|sethandler \S*(php|fcgi)|add(handler|type) \S*(php|fcgi)\S*` + phpExtension + `)`)
 )
 
 // noPHP matches the usual handlers and types that run no PHP.
