@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // Limits of Memory.
@@ -45,6 +47,10 @@ type version struct {
 func versionOf(s *syscall.Stat_t) version {
 	modified, changed := timesOf(s)
 	return version{fileID{uint64(s.Dev), s.Ino}, s.Size, modified, changed}
+}
+
+func versionOfStatAt(s *unix.Stat_t) version {
+	return version{fileID{uint64(s.Dev), s.Ino}, s.Size, s.Mtim.Nano(), s.Ctim.Nano()}
 }
 
 func (v version) isSettled() bool { return time.Since(time.Unix(0, v.changed)) >= settleTime }
