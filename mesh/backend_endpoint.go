@@ -23,6 +23,11 @@ func (b *Backend) RowEndpoint() Endpoint {
 	return e
 }
 
+// IsOnLoopback reports whether the backend has a loopback address, or the name localhost, which need not be resolved yet.
+func (b *Backend) IsOnLoopback() bool {
+	return b.Addr.Addr().IsLoopback() || strings.TrimSuffix(b.Host, ".") == "localhost"
+}
+
 var tlsOptions = []schema.Column{
 	{Name: "restrict_tls_name", Flag: "tls-name", Help: "with https://, the `name` for SNI, the certificate and the header Host", Default: "that of the address",
 		Field: tlsField(convert(anyName, "a host name", parseTLSName), func(s *TransportSpec) *string { return &s.Name })},

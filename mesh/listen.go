@@ -115,3 +115,12 @@ func parseALPN(s string) (name, problem string) {
 	}
 	return s, ""
 }
+
+// IsLoopbackListener reports whether only programs on the POP's own machine can connect to a listen address.
+func IsLoopbackListener(addr string) bool {
+	at, err := netip.ParseAddrPort(addr)
+	if err != nil {
+		return strings.HasPrefix(addr, "localhost:") // the setting listen_addr allows this name
+	}
+	return at.Addr().IsLoopback()
+}

@@ -1,10 +1,10 @@
 package conflicts
 
 import (
-	"net/netip"
 	"slices"
 	"strings"
 
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/httproute"
 	"github.com/edgeproxy/edgeproxy/mesh/schema"
 )
@@ -33,8 +33,7 @@ func isGuardDropped(w Write) bool {
 // isOnLoopback reports whether a value of listen has addresses, and all are on loopback.
 func isOnLoopback(listen string) bool {
 	return !slices.ContainsFunc(strings.Split(listen, ","), func(text string) bool {
-		addr, err := netip.ParseAddrPort(strings.TrimSpace(text))
-		return err != nil || !addr.Addr().IsLoopback()
+		return !mesh.IsLoopbackListener(strings.TrimSpace(text))
 	})
 }
 

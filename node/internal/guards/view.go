@@ -142,10 +142,7 @@ type listener struct {
 	isDefault bool
 }
 
-func (l listener) isPublic() bool {
-	addr, err := netip.ParseAddrPort(l.addr)
-	return err != nil || !addr.Addr().IsLoopback()
-}
+func (l listener) isPublic() bool { return !mesh.IsLoopbackListener(l.addr) }
 
 // covers reports whether every client of another listener can connect to l.
 func (l listener) covers(other listener) bool {

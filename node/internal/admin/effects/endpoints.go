@@ -64,8 +64,7 @@ func (s *state) riskOf(app string, kind risks) string {
 
 // seesOnlyLoopback reports whether every connection of a backend comes from a loopback address, without a PROXY header.
 func seesOnlyLoopback(b *mesh.Backend) bool {
-	isLoopback := b.Addr.Addr().IsLoopback() || b.Host == "localhost"
-	return isLoopback && b.ProxyOut == mesh.ProxyOff && b.Transport.IsPlainTCP() && !b.IsDirectory()
+	return b.IsOnLoopback() && b.ProxyOut == mesh.ProxyOff && b.Transport.IsPlainTCP() && !b.IsDirectory()
 }
 
 // hidesClients reports whether an app has a TCP service whose clients look local to one of its backends.

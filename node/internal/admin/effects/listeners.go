@@ -8,7 +8,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/netx"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
-	"github.com/edgeproxy/edgeproxy/node/internal/status/warnings"
 )
 
 // entryPoint is where clients connect to reach an app.
@@ -35,7 +34,7 @@ func (p entryPoint) covers(q entryPoint) bool {
 	return hasName && p.isDefault == q.isDefault && (p.addr == q.addr || p.addr == ":"+netx.Port(q.addr))
 }
 
-func (p entryPoint) isPublic() bool { return !warnings.IsLoopback(p.addr) }
+func (p entryPoint) isPublic() bool { return !mesh.IsLoopbackListener(p.addr) }
 
 // entryPoints returns where clients reach an app.
 func (s *state) entryPoints(app string) (all []entryPoint) {

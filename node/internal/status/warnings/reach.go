@@ -3,7 +3,6 @@ package warnings
 import (
 	"cmp"
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 	"sync"
@@ -55,12 +54,6 @@ func (d DefaultListener) waitingApp(snap *mesh.Snapshot) string {
 	return ""
 }
 
-// IsLoopback reports whether only clients on the POP's own machine can connect to a listen address.
-func IsLoopback(addr string) bool {
-	at, err := netip.ParseAddrPort(addr)
-	return err == nil && at.Addr().IsLoopback()
-}
-
 // Reach returns a sentence that says where clients reach an app.
 func (d DefaultListener) Reach(snap *mesh.Snapshot, app string) string {
 	subject := "app " + app
@@ -97,7 +90,7 @@ func (d DefaultListener) Reach(snap *mesh.Snapshot, app string) string {
 		return fmt.Sprintf("no listener of this POP serves %s; to publish it: %s", subject, listenCommand(app))
 	}
 	clients := "only to a client on a POP's own machine that connects"
-	if slices.ContainsFunc(addrs, func(addr string) bool { return !IsLoopback(addr) }) {
+	if slices.ContainsFunc(addrs, func(addr string) bool { return !mesh.IsLoopbackListener(addr) }) {
 		clients = "to every client that connects"
 	}
 	sentence := subject + " is open " + clients + " to " + strings.Join(places, ", or to ")
