@@ -60,10 +60,10 @@ func TestTokensWithoutAPIToken(t *testing.T) {
 }
 
 // TestAgentTokenLeavesOtherApps: a registration replaces the backend at its address only if its token is
-// for that backend's app.
+// for that backend's app. The server of another app can be registered only from its own machine.
 func TestAgentTokenLeavesOtherApps(t *testing.T) {
 	needs.Declare(t, needs.Time)
-	p := harness.NewPOP(t, harness.NoHealthChecks)
+	p := harness.NewPOP(t, harness.NoHealthChecks, harness.AllowLoopback)
 	p.Start(t)
 	tokens := map[string]string{}
 	for _, app := range []string{"queue", "shop"} {
@@ -76,14 +76,25 @@ func TestAgentTokenLeavesOtherApps(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	register("queue-1", "queue", "192.0.2.1:5672")
+	register("queue-1", "queue", "127.0.0.1:5672")
 	register("shop-old", "shop", "192.0.2.2:80")
 	register("shop-moved", "shop", "192.0.2.3:80")
-	register("shop-moved", "shop", "192.0.2.1:5672")
+	register("shop-moved", "shop", "127.0.0.1:5672")
 	register("shop-new", "shop", "192.0.2.2:80")
 	harness.WaitForStateOnAll(t, harness.WaitTimeout, []*harness.POP{p}, "shop-old", "expired")
 	if b, err := harness.GetJSON[api.Backend](p, "backends/queue-1"); err != nil || b.State != "up" {
 		t.Errorf("the backend of the other app: %+v, %v", b, err)
+	}
+
+	const refusal = `"refused: this token is only for the app `
+	p.MustRun(t, "backend", "add", "staff-1", "--app", "staff", "--addr", "192.0.2.2:80")
+	err := errors.Join(
+		checkAnswer(t, p, tokens["queue"], "POST /api/v1/register", `{"id":"queue-2","app":"queue","addr":"192.0.2.2:80"}`, 403, refusal),
+		checkAnswer(t, p, tokens["shop"], "POST /api/v1/heartbeat/shop-new", "", 403, refusal),
+		checkAnswer(t, p, tokens["shop"], "POST /api/v1/heartbeat/shop-moved", "", 200, ""),
+		checkAnswer(t, p, addToken(t, p, "any", "--role", "agent"), "POST /api/v1/heartbeat/shop-new", "", 200, ""))
+	if err != nil {
+		t.Error(err)
 	}
 }
 

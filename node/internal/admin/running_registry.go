@@ -51,6 +51,15 @@ func (r *Running) Heartbeat(ctx context.Context, id string, request api.Heartbea
 	return registered.Heartbeat(ctx, id, request)
 }
 
+// checkHeartbeat returns an error if a token for one app must not send the heartbeats of a backend from an ip:port.
+func (r *Running) checkHeartbeat(id, from string) error {
+	registered, err := r.requireRegistry()
+	if err != nil {
+		return err
+	}
+	return registered.CheckHeartbeat(id, from)
+}
+
 // Unregister carries out api.Client.Unregister.
 func (r *Running) Unregister(ctx context.Context, id string, at netip.AddrPort) error {
 	return r.Parts.DB.Write(history.WithAuthor(ctx, history.Author{Via: history.ViaPOP}), func(tx *sqlite.Tx) error {

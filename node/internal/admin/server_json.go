@@ -18,6 +18,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/registry"
 )
 
 // parseParameters returns the parameters of the URL. It fails if there is one that is not allowed:
@@ -47,7 +48,7 @@ func (s *Server) respond(w http.ResponseWriter, code int, body any, err error) {
 		return
 	}
 	switch {
-	case errors.As(err, new(forbiddenError)):
+	case errors.As(err, new(forbiddenError)), errors.Is(err, registry.ErrOtherApp):
 		code = http.StatusForbidden
 	case errors.As(err, new(*http.MaxBytesError)):
 		code = http.StatusRequestEntityTooLarge

@@ -47,6 +47,9 @@ func (s *Server) heartbeat(w http.ResponseWriter, r *http.Request) {
 	if err == nil {
 		err = s.checkAgentApp(r.Context(), r.PathValue("id"), nil)
 	}
+	if err == nil && agentApp(r.Context()) != "" {
+		err = s.running.checkHeartbeat(r.PathValue("id"), r.RemoteAddr)
+	}
 	if heartbeat.Addr = ""; err == nil && r.URL.Query().Get("addr") != "" {
 		var at netip.AddrPort
 		at, err = queryAddr(r.URL.Query())

@@ -91,6 +91,11 @@ func (r *Registry) Register(ctx context.Context, set api.Registration) error {
 		if refusal != "" {
 			return &mesh.FieldError{Field: "ip", Message: refusal}
 		}
+		if set.OwnAppOnly {
+			if err := r.checkOtherApps(&b, agent); err != nil {
+				return err
+			}
+		}
 		if err := agentMarks.KeepForBackend(tx, id, func() error { return tables.PutBackend(tx, id, columns, options) }); err != nil {
 			return err
 		}
@@ -175,12 +180,14 @@ func (r *Registry) putPOP(tx *sqlite.Tx, set api.Registration, agent agentHost, 
 type agentHost struct {
 	addr        netip.Addr
 	popNetworks func() []netip.Prefix // lists the interfaces at most once
+
+	containerNetworks func() []netip.Prefix // those of popNetworks in which the machine has its containers
 }
 
 // newAgentHost returns the place of an agent at ip:port. An invalid address is beside no POP.
 func newAgentHost(from string) agentHost {
 	at, _ := netip.ParseAddrPort(from)
-	return agentHost{at.Addr().Unmap(), sync.OnceValue(ownNetworks)}
+	return agentHost{at.Addr().Unmap(), sync.OnceValue(ownNetworks), sync.OnceValue(containerNetworks)}
 }
 
 // isBeside reports whether the backend's address means the same to the agent and to this POP.
@@ -192,8 +199,12 @@ func (a agentHost) isBeside(backend netip.Addr) bool {
 }
 
 // ownNetworks returns the addresses of this machine, each with the length of its network's prefix.
-func ownNetworks() (networks []netip.Prefix) {
+func ownNetworks() []netip.Prefix {
 	addrs, _ := net.InterfaceAddrs() // without them, only agents on loopback are beside the POP
+	return parseNetworks(addrs)
+}
+
+func parseNetworks(addrs []net.Addr) (networks []netip.Prefix) {
 	for _, a := range addrs {
 		if n, err := netip.ParsePrefix(a.String()); err == nil {
 			networks = append(networks, n)

@@ -26,7 +26,7 @@ func TestIsBeside(t *testing.T) {
 		{"the next machine, which has its own containers", "10.0.0.2", false},
 		{"another network", "192.0.2.1", false},
 	} {
-		agent := agentHost{netip.MustParseAddr(tc.agent), func() []netip.Prefix { return networks }}
+		agent := agentHost{addr: netip.MustParseAddr(tc.agent), popNetworks: func() []netip.Prefix { return networks }}
 		if got := agent.isBeside(netip.MustParseAddr("172.17.0.2")); got != tc.want {
 			t.Errorf("agent at %s: got %v", tc.name, got)
 		}
