@@ -21,6 +21,7 @@ func NewCondition(holds func(*Backend) bool) *Condition { return &Condition{hold
 // Conditions that several packages need.
 var (
 	Existing   = NewCondition(func(b *Backend) bool { return !b.Deleted })
+	Enabled    = NewCondition((*Backend).IsEnabled)
 	Unroutable = NewCondition(func(b *Backend) bool { return !b.Routable() })
 	Registered = NewCondition(func(b *Backend) bool { return b.Registration != nil })
 	Limited    = NewCondition(func(b *Backend) bool { return b.HardLimit > 0 })

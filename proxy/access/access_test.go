@@ -31,6 +31,34 @@ func countryOf(a netip.Addr) string {
 	return ""
 }
 
+func TestFindAtDefault(t *testing.T) {
+	for _, c := range []struct {
+		rules, apps []string
+		want        string // the rule that decides about 192.0.2.1
+	}{
+		{[]string{"deny all shop"}, nil, ""},
+		{[]string{"deny all"}, nil, "deny all"},
+		{[]string{"deny all shop"}, []string{"blog"}, ""},
+		{[]string{"deny all shop"}, []string{"", "shop"}, "deny all shop"},
+		{[]string{"deny all shop", "allow 192.0.2.1 shop"}, []string{"blog", "shop"}, "allow 192.0.2.1 shop"},
+		{[]string{"deny all shop", "allow 192.0.2.1 blog"}, []string{"blog", "shop"}, "deny all shop"},
+		{[]string{"deny all", "allow 192.0.2.1 shop"}, []string{"shop"}, "allow 192.0.2.1 shop"},
+		{[]string{"deny all", "allow 192.0.2.1 shop"}, []string{"blog", "shop"}, "deny all"},
+	} {
+		var rules []mesh.ClientRule
+		for _, text := range c.rules {
+			rules = append(rules, rule(t, text))
+		}
+		got := ""
+		if r := access.New(rules, now).WithDefaultApps(c.apps).FindAtDefault(netip.MustParseAddr("192.0.2.1"), countryOf); r != nil {
+			got = r.ID
+		}
+		if got != c.want {
+			t.Errorf("%q for the apps %q: got %q, want %q", c.rules, c.apps, got, c.want)
+		}
+	}
+}
+
 func TestFind(t *testing.T) {
 	for _, c := range []struct {
 		rules  []string

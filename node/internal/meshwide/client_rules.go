@@ -11,6 +11,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/access"
 )
@@ -19,8 +20,8 @@ import (
 // the database, and passes those that are in force to the proxy.
 //
 //	r := meshwide.NewClientRules(cfg, router, server)
-//	r.Tighten(snap.ClientRules) // before the router and the listeners get a new snapshot
-//	r.Loosen()                  // when they follow it
+//	r.Tighten(snap) // before the router and the listeners get a new snapshot
+//	r.Loosen()      // when they follow it
 //	rule, err := r.Set(ctx, api.ClientRule{Clients: "203.0.113.0/24", Action: "deny", For: 3600}, check)
 //	r.Stop()
 //
@@ -37,7 +38,7 @@ const temporaryPrefix = "temporary "
 
 // ClientRulesConfig configures ClientRules.
 type ClientRulesConfig struct {
-	App string           // of the default listener; "": several apps
+	App string           // the POP's setting app, which says what the default listener serves
 	Now func() time.Time // returns mesh time
 
 	// Write runs fn in a transaction, and returns when the change is in the routing snapshot. Its
@@ -51,35 +52,45 @@ type ClientRules struct {
 	router mesh.SnapshotSource
 	server *proxy.Server
 
-	mu       sync.Mutex
-	known    []mesh.ClientRule
-	current  *access.Rules // of known
-	previous *access.Rules // whose denials apply until Loosen; nil: none
-	timer    *time.Timer   // until the next rule ends; nil: none does
-	stopped  bool
+	mu        sync.Mutex
+	snap      *mesh.Snapshot // the last one
+	inForce   *access.Rules  // of snap
+	atDefault []string       // the apps at the default listener of snap; nil if no rule names an app
+	current   *access.Rules  // inForce with atDefault
+	previous  *access.Rules  // whose denials apply until Loosen; nil: none
+	timer     *time.Timer    // until the next rule ends; nil: none does
+	stopped   bool
 
 	countriesInDoubt bool
 }
 
 // NewClientRules returns rules that the server follows. Tighten gives them those of each later snapshot.
 func NewClientRules(cfg ClientRulesConfig, router mesh.SnapshotSource, server *proxy.Server) *ClientRules {
-	r := &ClientRules{cfg: cfg, router: router, server: server, known: router.Snapshot().ClientRules}
+	r := &ClientRules{cfg: cfg, router: router, server: server, snap: router.Snapshot()}
 	r.apply()
 	return r
 }
 
 // Tighten takes the rules of a new snapshot, but keeps refusing the clients that were refused before: the guard that
 // replaces a rule may come with the same snapshot. It reports whether Loosen has something to do.
-func (r *ClientRules) Tighten(rules []mesh.ClientRule) (holdsBack bool) {
+func (r *ClientRules) Tighten(snap *mesh.Snapshot) (holdsBack bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	changed := !mesh.SameSlice(rules, r.known) && !slices.Equal(rules, r.known)
-	r.known = rules
-	if changed {
+	hasSameRules := mesh.SameSlice(snap.ClientRules, r.snap.ClientRules) || slices.Equal(snap.ClientRules, r.snap.ClientRules)
+	r.snap = snap
+	if !hasSameRules || !slices.Equal(r.defaultAppsLocked(), r.atDefault) {
 		r.previous = cmp.Or(r.previous, r.current)
 		r.applyLocked()
 	}
 	return r.previous != nil
+}
+
+// defaultAppsLocked returns the apps whose rules apply at the default listener. It reads no backend unless a rule names an app.
+func (r *ClientRules) defaultAppsLocked() []string {
+	if !r.inForce.NamesApps() {
+		return nil
+	}
+	return dispatch.EnabledAtDefault(r.snap, r.cfg.App)
 }
 
 // Loosen admits the clients that only the rules before Tighten have refused.
@@ -111,13 +122,15 @@ func (r *ClientRules) applyLocked() {
 		r.timer = nil
 	}
 	now := r.cfg.Now()
-	rules := r.known
+	rules := r.snap.ClientRules
 	if r.countriesInDoubt {
 		rules = slices.DeleteFunc(slices.Clone(rules), func(rule mesh.ClientRule) bool { return rule.Allow && rule.Clients.Country != "" })
 	}
-	r.current = access.New(InForce(rules, now), now)
+	r.inForce = access.New(InForce(rules, now), now)
+	r.atDefault = r.defaultAppsLocked()
+	r.current = r.inForce.WithDefaultApps(r.atDefault)
 	r.server.SetAccess(r.current.WithDenialsOf(r.previous))
-	if r.stopped || !slices.ContainsFunc(r.known, func(rule mesh.ClientRule) bool { return !rule.Until.IsZero() }) {
+	if r.stopped || !slices.ContainsFunc(r.snap.ClientRules, func(rule mesh.ClientRule) bool { return !rule.Until.IsZero() }) {
 		return
 	}
 	wait := maxWait
@@ -153,11 +166,15 @@ func (r *ClientRules) Find(client netip.Addr, app string) *mesh.ClientRule {
 	return r.server.AccessRule(client, r.listenerApp(app))
 }
 
-// listenerApp returns the app whose rules apply to the listener, route or replay that serves this app: the app itself, or ""
-// for a default listener of several apps.
+// listenerApp returns the app whose rules apply to the listener, route or replay that serves this app: the app itself, the
+// service that sends it clients, or "" for a default listener of several apps.
 func (r *ClientRules) listenerApp(app string) string {
-	if s := r.router.Snapshot().Service(app); len(s.Listen) > 0 || s.IsMarkedAsTarget() || r.cfg.App == app {
+	snap := r.router.Snapshot()
+	switch s := snap.Service(app); {
+	case len(s.Listen) > 0, s.IsMarkedAsTarget(), r.cfg.App == app:
 		return app
+	case dispatch.AtDefault(snap, r.cfg.App, app):
+		return ""
 	}
-	return ""
+	return cmp.Or(snap.NamedBy[app], app)
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 	"github.com/edgeproxy/edgeproxy/proxy/access"
 )
 
@@ -34,4 +35,17 @@ func (d Denials) Of(app string) *mesh.ClientRule {
 		return nil
 	}
 	return d.broad.Find(netip.IPv4Unspecified(), app, nil)
+}
+
+// AtDefault is Of for a default listener of several apps. setting is the POP's setting app.
+func (d Denials) AtDefault(snap *mesh.Snapshot, setting string) *mesh.ClientRule {
+	if d.broad == nil {
+		return nil // without a pass over the apps
+	}
+	for _, app := range dispatch.EnabledAtDefault(snap, setting) {
+		if rule := d.Of(app); rule != nil {
+			return rule
+		}
+	}
+	return nil
 }

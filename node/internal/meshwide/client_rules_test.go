@@ -40,17 +40,34 @@ func TestTightenThenLoosen(t *testing.T) {
 			}
 		}
 	}
-	r.Tighten([]mesh.ClientRule{rule("10.0.0.0/8", false), rule("10.0.0.0/15", true)})
+	r.Tighten(&mesh.Snapshot{ClientRules: []mesh.ClientRule{rule("10.0.0.0/8", false), rule("10.0.0.0/15", true)}})
 	expect("10.0.0.1", "10.1.0.1", "192.0.2.1")
 	r.Loosen()
-	if !r.Tighten([]mesh.ClientRule{rule("0.0.0.0/0", false), rule("10.0.0.0/16", true), rule("10.2.0.0/16", true)}) {
+	if !r.Tighten(&mesh.Snapshot{ClientRules: []mesh.ClientRule{rule("0.0.0.0/0", false), rule("10.0.0.0/16", true), rule("10.2.0.0/16", true)}}) {
 		t.Error("Tighten holds nothing back")
 	}
 	expect("10.0.0.1") // although another rule admits it now
 	r.Loosen()
 	expect("10.0.0.1", "10.2.0.1")
-	r.Tighten(nil)
+	r.Tighten(&mesh.Snapshot{})
 	expect("10.0.0.1", "10.2.0.1")
 	r.Loosen()
 	expect("10.0.0.1", "10.1.0.1", "10.2.0.1", "192.0.2.1")
+}
+
+// TestRulesFollowTheAppsAtTheDefaultListener: an app's rule applies before the router has its backend, and until it has lost it.
+func TestRulesFollowTheAppsAtTheDefaultListener(t *testing.T) {
+	rules := []mesh.ClientRule{{ID: "all shop", App: "shop"}}
+	r := NewClientRules(ClientRulesConfig{Now: time.Now}, route.NewRouter(route.NewAffinity(0, 0)), &proxy.Server{})
+	isRefused := func() bool { return r.Find(netip.MustParseAddr("192.0.2.1"), "") != nil }
+	wasEnabled := false
+	for _, isEnabled := range []bool{false, true, true, false} {
+		r.Tighten(&mesh.Snapshot{ClientRules: rules, Backends: mesh.NewBackends(mesh.Backend{ID: "shop-1", App: "shop", Healthy: isEnabled})})
+		between := isRefused()
+		r.Loosen()
+		if between != (wasEnabled || isEnabled) || isRefused() != isEnabled {
+			t.Errorf("enabled from %v to %v: refused in between %v, afterwards %v", wasEnabled, isEnabled, between, isRefused())
+		}
+		wasEnabled = isEnabled
+	}
 }
