@@ -29,6 +29,47 @@ func waitForList(t *testing.T, p *harness.POP, flags string, isRight func(api.Co
 	})
 }
 
+// TestRulesOfAnAppHoldAtTheDefaultListener: both relays, explain and status agree, also with a second app.
+func TestRulesOfAnAppHoldAtTheDefaultListener(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	const office, stranger = "192.0.2.1", "203.0.113.7"
+	m := harness.PlanMesh(t, 2, append(harness.TrustProxyHeaders, harness.NoHealthChecks)...)
+	m.POPs[1].SetEnv("EDGEPROXY_RELAY", "goroutine")
+	m.POPs[1].SetEnv("EDGEPROXY_APP", "*")
+	m.Start(t)
+	a := m.POPs[0]
+	a.Seed(t, harness.StartBackend(t, "one", "sa").Row())
+	for _, p := range m.POPs {
+		harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckBackend(stranger, "one") })
+	}
+	a.MustRun(t, "client", "allow", office, "--app", "myapp")
+	a.MustRun(t, "client", "deny", "all", "--app", "myapp")
+	a.Seed(t, harness.StartBackend(t, "two", "sa").Row())
+	a.MustRun(t, "backend", "set", "two", "--app", "blog")
+	a.MustRun(t, "service", "set", "blog", "--default", "--force")
+	for _, p := range m.POPs {
+		p.ConnectToBackend(t, office).Close()
+		if conn, err := p.DialBackend(stranger); err == nil {
+			conn.Close()
+			t.Error("a stranger is served")
+		}
+		if _, out, _ := p.Run(t, "explain", stranger, "--app", "blog"); !strings.Contains(out, "refused by a rule: deny all for the app myapp") {
+			t.Errorf("explain says: %s", out)
+		}
+		harness.Eventually(t, harness.WaitTimeout, func() error {
+			if _, out, _ := p.Run(t, "status"); !strings.Contains(out, `refuses clients of app "blog" by the rule deny all for the app myapp`) {
+				return fmt.Errorf("status says: %s", out)
+			}
+			return nil
+		})
+	}
+	a.MustRun(t, "backend", "disable", "one")
+	for _, p := range m.POPs {
+		harness.Eventually(t, harness.WaitTimeout, func() error { return p.CheckBackend(stranger, "two") })
+	}
+	harness.ExpectExit(t, a, "backend enable one", 2, "--listen :PORT or --private")
+}
+
 // TestClients: connections of all POPs are listed, counted and ended, and a rule keeps clients out everywhere.
 func TestClients(t *testing.T) {
 	needs.Declare(t, needs.Stopwatch, needs.Time)

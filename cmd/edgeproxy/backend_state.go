@@ -63,8 +63,9 @@ they have ended, first run "edgeproxy backend drain" with --wait.`,
 	}
 
 	off := drain.Flags().Bool("off", false, "end the drain, so that the backends take new connections again")
+	force := enable.Flags().Bool("force", false, "continue even if "+forceRefusalHelp)
 	enable.RunE = t.updateBackends("enabled", addWaitFlag(t.cli, enable, "every POP sends clients to the backends"), func() api.Patch {
-		return api.Patch{Healthy: new(true), Draining: new(false), Deleted: new(false)}
+		return api.Patch{Healthy: new(true), Draining: new(false), Deleted: new(false), Force: *force}
 	})
 	disable.RunE = t.updateBackends("disabled", &backendWait{}, func() api.Patch { return api.Patch{Healthy: new(false)} })
 	drain.RunE = t.updateBackends("changed", addWaitFlag(t.cli, drain, "no POP has a connection to the backends"), func() api.Patch { return api.Patch{Draining: new(!*off)} })

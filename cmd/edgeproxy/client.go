@@ -166,7 +166,10 @@ A new rule replaces the rule for the same clients and app. A temporary rule
 (--for) never replaces a permanent rule: the permanent rule applies again when
 the temporary rule expires.
 
-To allow only one network: deny all, and allow that network.`,
+To allow only one network: deny all, and allow that network.
+
+At the default listener, a client must pass the rules of each app that has an
+enabled backend there.`,
 		Example: map[string]string{"deny": `  edgeproxy client deny 203.0.113.0/24 --for 1h
   edgeproxy client deny all --app admin`, "allow": `  edgeproxy client allow 203.0.113.7
   edgeproxy client allow 198.51.100.0/24 --app admin`}[action],
@@ -182,7 +185,7 @@ To allow only one network: deny all, and allow that network.`,
 					return usagef("CLIENTS: %s", fe.Message)
 				}
 				if err != nil {
-					return err
+					return withFlagName(err)
 				}
 				return t.cli.printResult(made, func() error {
 					if made.Connected > 0 {
@@ -195,9 +198,10 @@ To allow only one network: deny all, and allow that network.`,
 	}
 	cmd.Flags().StringVar(&rule.App, "app", "", "apply the rule only to this app, a `name`")
 	cmd.Flags().DurationVar(&lasts, "for", 0, "lifetime of the rule, a `duration` such as 1h or 7d (default until the rule is removed)")
-	if action == "allow" { // a denial only closes
-		cmd.Flags().BoolVar(&rule.Force, "force", false, forceGuardHelp)
-	}
+	cmd.Flags().BoolVar(&rule.Force, "force", false, map[string]string{
+		"deny":  "continue even if the rule also shuts out the clients of another app at the default listener",
+		"allow": forceGuardHelp + ", or the rule publishes a loopback server that may trust all clients",
+	}[action])
 	return cmd
 }
 

@@ -186,6 +186,9 @@ func (a *Admin) judgedServices(j *judge) services.Services {
 			if err := a.withMarks(tx, a.marks().KeepForService, app, fn); err != nil {
 				return err
 			}
+			if err := j.refuseService(tx); err != nil {
+				return err
+			}
 			return j.checkService(tx, app)
 		})
 	}

@@ -9,7 +9,6 @@ import (
 	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
-	"github.com/edgeproxy/edgeproxy/internal/force"
 	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/guards"
@@ -38,10 +37,8 @@ var errMustCatchUp = fmt.Errorf("%w: the change must wait for the other POPs", a
 
 // judge checks the writes of one operation before they are committed.
 type judge struct {
-	current func() *mesh.Snapshot
-	pop     guards.POP
-	isAlone bool // the POP has no peers, so all changes pass
-	forced  force.Flag
+	refuser
+	isAlone bool // the POP has no peers, so no change waits
 
 	first guards.Verdict // on the first run, if that has relied on a guard
 }
@@ -49,8 +46,7 @@ type judge struct {
 // judged runs an operation, which must call a check of the judge and write nothing if that fails. If the change relies on
 // a guard, judged catches up with all POPs and runs the operation again. So no transaction waits for the network.
 func (a *Admin) judged(ctx context.Context, isForced bool, operation func(*judge) error) error {
-	j := &judge{current: a.router.Snapshot, pop: guards.POP{Listen: a.cfg.Listen, App: a.cfg.App, Now: a.cfg.Now()},
-		isAlone: a.cfg.Peers == nil || !a.cfg.Peers.HasPeers(), forced: force.New(ctx, isForced)}
+	j := &judge{refuser: a.newRefuser(ctx, isForced), isAlone: a.cfg.Peers == nil || !a.cfg.Peers.HasPeers()}
 	if err := operation(j); !errors.Is(err, errMustCatchUp) {
 		return err
 	}
@@ -148,10 +144,15 @@ func (j *judge) checkService(tx *sqlite.Tx, app string) error {
 	return j.check(before, after, sites)
 }
 
-// SetRule is rules.Set, unless the change relies on a guard and a POP is silent.
+// SetRule is rules.Set, unless guards.Refusal refuses the change, or it relies on a guard and a POP is silent.
 func (a *Admin) SetRule(ctx context.Context, rules *meshwide.ClientRules, set api.ClientRule) (v api.ClientRule, err error) {
 	err = a.judged(ctx, set.Force, func(j *judge) error {
-		v, err = rules.Set(ctx, set, j.checkRule)
+		v, err = rules.Set(ctx, set, func(tx *sqlite.Tx, id string) error {
+			if err := j.refuseRule(tx, id); err != nil {
+				return err
+			}
+			return j.checkRule(tx, id)
+		})
 		return err
 	})
 	return v, err

@@ -81,10 +81,6 @@ func viewOf(snap *mesh.Snapshot) *view {
 		if site == nil {
 			continue
 		}
-		ruleApp := site.App
-		if r.addr == atDefault {
-			ruleApp = ""
-		}
 		if tables[site.App] == nil {
 			tables[site.App] = httproute.NewTable(site.Routes)
 		}
@@ -96,7 +92,7 @@ func viewOf(snap *mesh.Snapshot) *view {
 		way := dispatch.To(snap, site, d.To)
 		why, _ := d.Refusal(client, "", dispatch.Maintenance(snap, site, way.Target))
 		logsIn := why == httproute.NeedsLogin && !slices.ContainsFunc(d.Logins, r.fails)
-		isRefused := isDenied(ruleApp) || d.To != "" && isDenied(d.To) || why != httproute.Admitted && !logsIn
+		isRefused := isDenied(site.App) || d.To != "" && isDenied(d.To) || why != httproute.Admitted && !logsIn
 		isAnsweredByPOP := d.Status != 0 || d.Redirect != "" || way.Open() == nil
 		if isRefused || isAnsweredByPOP {
 			continue

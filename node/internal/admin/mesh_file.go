@@ -90,6 +90,9 @@ func (a *Admin) preview(plan *meshfile.Plan, before *mesh.Snapshot, j *judge) (a
 			return applied, err
 		}
 	}
+	if err := j.refuse(before, change.After); err != nil {
+		return applied, err
+	}
 	if err := j.checkSnapshots(before, change.After); err != nil {
 		return applied, err
 	}

@@ -9,9 +9,13 @@
 //
 // Two POPs can each drop a guard, trusting the one that the other drops. So package admin catches up with all POPs before
 // it writes a change that relies on a guard. This package only reads snapshots.
+//
+// Refusal finds two mistakes that need no second POP: a change publishes a server that trusts localhost (trusting.go), or
+// lets one app's client rule close the default listener for another app (shut_out.go).
 package guards
 
 import (
+	"errors"
 	"reflect"
 	"slices"
 	"time"
@@ -49,6 +53,11 @@ func Judge(before, after *mesh.Snapshot, sites []string, pop POP) (v Verdict) {
 		}
 	}
 	return v
+}
+
+// Refusal returns why a change needs --force, or nil. It ignores the mistakes that were there before.
+func Refusal(before, after *mesh.Snapshot, pop POP) error {
+	return errors.Join(trustingRefusal(before, after, pop), shutOutRefusal(before, after, pop))
 }
 
 type change struct{ before, after *view }

@@ -171,8 +171,3 @@ func (v *view) listeners(site string) (all []listener) {
 	}
 	return all
 }
-
-// isAtSharedListener reports whether a default listener for several apps serves a site. It ignores the rules of each app.
-func (v *view) isAtSharedListener(site string) bool {
-	return v.pop.App != site && slices.ContainsFunc(v.listeners(site), func(l listener) bool { return l.isDefault })
-}

@@ -49,11 +49,7 @@ func (v *view) ways(app string, paths []httproute.Pattern) (all []way) {
 
 // siteGuards returns the guards that apply to all paths of a site.
 func (v *view) siteGuards(site *mesh.Service) []guard {
-	ruleApp := site.App
-	if v.isAtSharedListener(site.App) {
-		ruleApp = ""
-	}
-	return slices.Concat(v.private(site.App), v.loopback(site.App), v.denials(ruleApp))
+	return slices.Concat(v.private(site.App), v.loopback(site.App), v.denials(site.App))
 }
 
 // targetGuards returns the guards that the target of a way adds.

@@ -77,7 +77,7 @@ func TestCompare(t *testing.T) {
 		"an allow is only for one host":    {"/admin:", "a.example/admin:", "the path /admin of web is now open to everyone.*", ".* stays open at b.example;.*"},
 		"a path is closed":                 {"/api:", "/m: {status: 404}, /api:", "", "the path /m of web now answers 404"},
 		"an app leaves loopback":           {"127.0.0.1:5432", ":5432", "app db is now open at :5432", ""},
-		"a rule loses its listener":        {`listen: "127.0.0.1:5432"`, "", "clients no longer reach app db .*\napp db is now open at the default listener.*\nthe rule .* has no effect.*", ""},
+		"a rule holds at port 8080":        {`listen: "127.0.0.1:5432"`, "", "clients no longer reach app db .*\napp db is now open at the default listener.*", ""},
 		"a rule locks the app out":         {"clients: BR, app: db", "clients: all, action: deny}, {clients: DE, action: allow}, {clients: BR, app: db", "every app .* now refuses all clients .*\n(.*\n)?the rule that denies all at every app also refuses .* 127.0.0.1:5432, the listener of app db.*", "(?s).*"},
 		"a rule opens a closed app":        {"clients: BR,", "clients: DE, action: allow}, {clients: 127.0.0.1, action: allow}, {clients: all,", "app db now refuses all clients .*\napp db denies all clients, but a rule without --app opens it to DE.*\napp staging .*", "(?s).*"},
 		"a rate limit ends":                {"rate_limit: 1/1s", "rate_limit: off", "", "the path /login of web has no rate limit now"},

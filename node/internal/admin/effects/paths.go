@@ -140,18 +140,17 @@ func openHosts(site *mesh.Service, table *httproute.Table, p httproute.Pattern) 
 // outcome follows a request through the steps of the proxy.
 func (s *state) outcome(site *mesh.Service, d httproute.Decision) outcome {
 	o := outcome{guard: d.Guard(), limited: len(d.Limits) > 0}
-	way, ruleApp := dispatch.To(s.Snapshot, site, d.To), site.App
+	way := dispatch.To(s.Snapshot, site, d.To)
 	if d.Redirect == "" && d.Status == 0 {
 		o.app = way.Target.App
 	}
-	if len(site.Listen) == 0 && s.pop.Listener.App != site.App { // a default listener for several apps
-		if ruleApp = ""; s.app(site.App).ignoresSplit {
-			way.Apps = []dispatch.App{{Name: site.App}}
-		}
+	isAtSharedListener := len(site.Listen) == 0 && s.pop.Listener.App != site.App
+	if isAtSharedListener && s.app(site.App).ignoresSplit {
+		way.Apps = []dispatch.App{{Name: site.App}}
 	}
 	inMaintenance := dispatch.Maintenance(s.Snapshot, site, way.Target)
 	switch {
-	case s.denials.Of(ruleApp) != nil || d.To != "" && s.denials.Of(d.To) != nil:
+	case s.denials.Of(site.App) != nil || d.To != "" && s.denials.Of(d.To) != nil:
 		o.failure, o.remedy = "no rule allows any, so all clients are refused now", "add exceptions with: edgeproxy client allow"
 	case inMaintenance != nil && !d.PassesMaintenance():
 		o.failure = subject(inMaintenance[0].App) + " is in maintenance"

@@ -46,7 +46,7 @@ func weightlessIDs(snap *mesh.Snapshot) (ids []string) {
 }
 
 // isInUse reports whether the row of a backend lets it get new clients.
-func isInUse(b *mesh.Backend) bool { return b.Healthy && !b.Deleted && !b.Draining }
+func isInUse(b *mesh.Backend) bool { return b.IsEnabled() && !b.Draining }
 
 var (
 	inUse      = mesh.NewCondition(isInUse)

@@ -6,11 +6,14 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
+	"github.com/edgeproxy/edgeproxy/node/internal/guards"
+	"github.com/edgeproxy/edgeproxy/node/internal/meshwide"
 )
 
 // DefaultListener is the default listener of a POP.
@@ -30,17 +33,11 @@ func (d DefaultListener) Omits(snap *mesh.Snapshot, app string) bool {
 }
 
 // Apps returns the apps with backends that the listener serves, sorted. A service counts if it sends clients to such an app.
-func (d DefaultListener) Apps(snap *mesh.Snapshot) (apps []string) {
-	for app := range snap.Backends.Where(mesh.Existing).Apps() {
-		if d.Serves(snap, app) {
-			apps = append(apps, app)
-		}
-		if sender := snap.NamedBy[app]; sender != "" && d.Serves(snap, sender) {
-			apps = append(apps, sender)
-		}
+func (d DefaultListener) Apps(snap *mesh.Snapshot) []string {
+	if d.Addr == "" {
+		return nil
 	}
-	slices.Sort(apps)
-	return slices.Compact(apps)
+	return dispatch.AppsAtDefault(snap, d.App, snap.Backends.Where(mesh.Existing).Apps())
 }
 
 // waitingApp returns an app with backends that lacks only --default. It returns "" if any listener has an app.
@@ -114,15 +111,32 @@ func closedApps(v *view) (all []api.Warning) {
 	return all
 }
 
-// appsMixed warns of several apps at the default listener, unless the operator has chosen its apps.
+// appsMixed warns of several apps at the default listener. If the operator has chosen its apps, it warns only of a client
+// rule that shuts out another app's clients.
 func appsMixed(v *view) []api.Warning {
+	shutOut := ShutOuts(v.snap, v.Listener, v.MeshTime)
 	if v.Listener.App != "" {
+		return shutOut
+	}
+	mixed := v.atDefault.get(v.Listener, v.snap)
+	if len(mixed) < 2 {
 		return nil
 	}
-	if mixed := v.atDefault.get(v.Listener, v.snap); len(mixed) > 1 {
-		return []api.Warning{MixWarning(mixed, "")}
+	w := MixWarning(mixed, "")
+	if shutOut != nil {
+		w.Text += "; " + shutOut[0].Text
 	}
-	return nil
+	return []api.Warning{w}
+}
+
+// ShutOuts warns if one app's rule for all clients shuts out those of another app. It names only the first such rule.
+func ShutOuts(snap *mesh.Snapshot, d DefaultListener, now time.Time) []api.Warning {
+	all := guards.ShutOuts(snap, guards.POP{Listen: d.Addr, App: d.App, Now: now})
+	if len(all) == 0 {
+		return nil
+	}
+	return []api.Warning{{Subject: "default listener", Command: "edgeproxy client rules",
+		Text: fmt.Sprintf("the default listener also refuses clients of app %q by the rule %s", all[0].Other, meshwide.RuleText(all[0].Rule))}}
 }
 
 // listenerApps keeps the result of DefaultListener.Apps, which reads all apps. It is safe for concurrent use.

@@ -20,7 +20,11 @@ func Unusable(snap *mesh.Snapshot, d DefaultListener, now time.Time) map[string]
 	all, denials := map[string]api.Warning{}, meshwide.NewDenials(snap.ClientRules, now)
 	for app, e := range d.entrances(snap, used) {
 		first, served := e.Serving(used.HasApp)
-		switch rule := denials.Of(app); {
+		rule := denials.Of(app)
+		if app == "" {
+			rule = denials.AtDefault(snap, d.App)
+		}
+		switch {
 		case rule != nil && !e.IsLogin:
 			all[app] = deniedWarning(app, e.place, rule)
 		case served || e.Apps == nil:
