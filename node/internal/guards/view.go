@@ -142,10 +142,7 @@ type listener struct {
 	isDefault bool
 }
 
-func (l listener) isPublic() bool {
-	addr, err := netip.ParseAddrPort(l.addr)
-	return err != nil || !addr.Addr().IsLoopback()
-}
+func (l listener) isPublic() bool { return !mesh.IsLoopbackListener(l.addr) }
 
 // covers reports whether every client of another listener can connect to l.
 func (l listener) covers(other listener) bool {
@@ -173,9 +170,4 @@ func (v *view) listeners(site string) (all []listener) {
 		return append(all, listener{isDefault: true})
 	}
 	return all
-}
-
-// isAtSharedListener reports whether a default listener for several apps serves a site. It ignores the rules of each app.
-func (v *view) isAtSharedListener(site string) bool {
-	return v.pop.App != site && slices.ContainsFunc(v.listeners(site), func(l listener) bool { return l.isDefault })
 }
