@@ -8,6 +8,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/internal/sorted"
+	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 // maxLikely is the number of backends at which an idle POP keeps a reserve.
@@ -15,46 +16,76 @@ const maxLikely = 64
 
 // leaseNeeds has the regions that need a lender, and the leased backends that a first client is likely to get.
 //
-// A region needs a lender even while its limits are divided. A drain can change that at once, and a new lender is unsure.
+// A region needs a lender even while its limits are divided, or its backends are asleep, failing or drained. That can
+// change at once, and a new lender is unsure.
 type leaseNeeds struct {
 	regions, likely []string
 
 	// All that they depend on.
+	snap  *mesh.Snapshot
 	apps  sorted.Map[*appBackends]
 	below int64
 	peers int
 
-	inRegion map[string]int        // the number of targets that a lender can have
+	inRegion map[string]int        // the number of rows for which needsLender is true
 	byApp    sorted.Map[*[]string] // the likely backends of the apps that have some
 }
 
-// update makes the needs follow a table, leasing.below and the number of peers. If only the table differs, it reads
-// only the apps that have changed.
+// update makes the needs follow a table, leasing.below and the number of peers. If only the backends differ, it reads
+// only those that have changed, and their apps.
 func (n *leaseNeeds) update(t *Table, below int64, peers int) {
 	if below != n.below || peers != n.peers {
-		*n = leaseNeeds{below: below, peers: peers, inRegion: map[string]int{}}
+		*n = leaseNeeds{below: below, peers: peers}
 	}
 	if below == 0 {
 		return
 	}
+	if t.Snapshot != n.snap {
+		n.updateRegions(t)
+	}
+	n.updateLikely(t)
+}
+
+func (n *leaseNeeds) updateRegions(t *Table) {
+	var before mesh.Backends
+	if t.Snapshot.SharesServices(n.snap) {
+		before = n.snap.Backends
+	} else { // the services decide which limits their own POP counts
+		n.inRegion = map[string]int{}
+	}
+	for old, b := range t.Snapshot.Backends.Since(before) {
+		if t.needsLender(old) {
+			n.inRegion[string(old.Region)]--
+		}
+		if t.needsLender(b) {
+			n.inRegion[string(b.Region)]++
+		}
+	}
+	maps.DeleteFunc(n.inRegion, func(_ string, count int) bool { return count == 0 })
+	n.snap, n.regions = t.Snapshot, slices.Sorted(maps.Keys(n.inRegion))
+}
+
+// needsLender reports whether a backend, which may be nil, has a hard limit that its own POP does not count.
+func (t *Table) needsLender(b *mesh.Backend) bool {
+	return b != nil && !b.Deleted && b.HardLimit > 0 && !t.isCountedAtPOP(b)
+}
+
+func (n *leaseNeeds) updateLikely(t *Table) {
 	changes := map[string]*[]string{}
 	for old, p := range t.limited.Since(n.apps) {
 		for target := range leasable(old) {
-			n.inRegion[string(target.Backend.Region)]--
 			changes[target.Backend.App] = nil
 		}
 		for target := range leasable(p) {
-			n.inRegion[string(target.Backend.Region)]++
 			if app := target.Backend.App; n.isLikely(target, p, t.Snapshot.Self.Region) {
 				changes[app] = new(append(*cmp.Or(changes[app], new([]string)), target.Backend.ID))
 			}
 		}
 	}
 	n.apps = t.limited
-	if len(changes) > 0 || len(n.inRegion) != len(n.regions) {
-		maps.DeleteFunc(n.inRegion, func(_ string, count int) bool { return count == 0 })
+	if len(changes) > 0 {
 		n.byApp = n.byApp.With(changes)
-		n.regions, n.likely = slices.Sorted(maps.Keys(n.inRegion)), n.firstLikely()
+		n.likely = n.firstLikely()
 	}
 }
 

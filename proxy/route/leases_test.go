@@ -166,3 +166,32 @@ func TestFullMeshLeasesOnlyAppsWithFewerSlotsThanPOPs(t *testing.T) {
 		}
 	}
 }
+
+func TestRegionHasALenderWhileItHasARowWithAHardLimit(t *testing.T) {
+	for name, c := range map[string]struct {
+		change    func(*mesh.Backend)
+		hasLender bool
+	}{
+		"asleep":             {func(b *mesh.Backend) { b.Registration = &mesh.Registration{Failing: mesh.Asleep} }, true},
+		"failing":            {func(b *mesh.Backend) { b.Registration = &mesh.Registration{Failing: "timeout"} }, true},
+		"drained":            {func(b *mesh.Backend) { b.Draining = true }, true},
+		"deleted":            {func(b *mesh.Backend) { b.Deleted = true }, false},
+		"without a limit":    {func(b *mesh.Backend) { b.HardLimit = 0 }, false},
+		"counted by its POP": {func(b *mesh.Backend) { b.At, b.Draining = "self", true }, false},
+	} {
+		b := limitedBackend("a", "web", "sa", 10)
+		r, pass := newLender(b)
+		awake := r.Snapshot()
+		now := pass(4 * time.Second)
+		c.change(&b)
+		changed := *awake
+		changed.Backends = awake.Backends.With(map[string]*mesh.Backend{"a": &b})
+		r.Update(&changed, now)
+		r.Update(awake, pass(time.Minute))
+		served := pickAll(r, 10, pass(leases.Interval))
+		served += pickAll(r, 10, pass(2*leases.Interval))
+		if isSure := served > 2; isSure != c.hasLender {
+			t.Errorf("%s: a backend that returns gets %d clients at once", name, served)
+		}
+	}
+}

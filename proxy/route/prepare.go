@@ -123,7 +123,7 @@ func (t *Table) prepareApp(app string, before *appBackends, include func(*mesh.B
 	appSlots := t.countSlots(app, settings)
 	targets := func(yield func(Target) bool) {
 		for b := range t.Snapshot.Backends.OfApp(app) {
-			if t.admits(b) && include(b) && !yield(t.newTarget(b, settings, appSlots)) {
+			if t.admits(b) && include(b) && !yield(t.newTarget(b, appSlots)) {
 				return
 			}
 		}
@@ -139,13 +139,18 @@ func (t *Table) admits(b *mesh.Backend) bool {
 	return b != nil && b.Routable() && t.withheld.Get(b.ID) == Included
 }
 
-func (t *Table) newTarget(b *mesh.Backend, settings appSettings, appSlots int32) Target {
+func (t *Table) newTarget(b *mesh.Backend, appSlots int32) Target {
 	slots := t.estimate.slots
 	return Target{
 		Backend: b, Slot: slots.find(b.ID), capacity: b.Capacity(), weight: uint32(max(b.Weight, 1)),
 		hardLimit: b.HardLimit, meshLimit: b.HardLimit - int64(t.tuning.HardMargin*float64(b.HardLimit)), appSlots: appSlots,
-		strict: slots.strict && b.HardLimit > 0, isCountedAtPOP: mesh.ReachIsOnePOP(b.At) && !settings.getsHTTP,
+		strict: slots.strict && b.HardLimit > 0, isCountedAtPOP: t.isCountedAtPOP(b),
 	}
+}
+
+// isCountedAtPOP is dispatch.IsCountedAtPOP for the snapshot of the table.
+func (t *Table) isCountedAtPOP(b *mesh.Backend) bool {
+	return mesh.ReachIsOnePOP(b.At) && !t.getsHTTP[b.App]
 }
 
 // demandOf returns the demand for an app in a region. For the empty app it takes no lock.
