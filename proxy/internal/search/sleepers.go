@@ -20,6 +20,9 @@ type sleeperWait struct {
 // AwaitedStart reports whether the client has waited for a backend to start.
 func (s *Search) AwaitedStart() bool { return s.sleeper != nil && s.sleeper.awaitsStart }
 
+// HasMetSleeper reports whether a sleeping backend could serve the client, so that Goal.SleeperWait applies.
+func (s *Search) HasMetSleeper() bool { return s.sleeper != nil }
+
 // findSleeper counts the client as demand if a sleeping backend may serve it, unless it waits for its own backend. It
 // reports whether such a backend is worth a wait at this POP.
 func (s *Search) findSleeper(f *Finder, g *Goal, takesAny bool, now time.Time) bool {

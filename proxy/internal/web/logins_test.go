@@ -34,6 +34,51 @@ func TestLoginServerHasTenSeconds(t *testing.T) {
 	}
 }
 
+func TestOnlyTheStartOfALoginServerAddsToItsTenSeconds(t *testing.T) {
+	const second, never = time.Second, time.Hour
+	for name, c := range map[string]struct {
+		fullFor, startTime time.Duration // the server is first full, and then asleep
+		app                func(net.Conn, *http.Request)
+		status             int
+		after              time.Duration
+	}{
+		"it starts":                        {0, 15 * second, answerOK, 200, 15 * second},
+		"it hangs after its start":         {0, 15 * second, neverRespond, 504, 25 * second},
+		"it does not start":                {0, never, answerOK, 503, 40 * second},
+		"it falls asleep during the wait":  {3 * second, 15 * second, answerOK, 200, 18 * second},
+		"it stays full":                    {never, 0, answerOK, 504, 10 * second},
+		"it hangs after a wait for a slot": {6 * second, 0, neverRespond, 504, 10 * second},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, mesh.Service{Routes: parseRoutes(t, "/ forward_auth=web/check"), QueueTimeout: 40 * second}, "", func(r *rig) {
+				r.app = c.app
+				r.limit(1)
+				r.router.Slots.Inherit("a", 1)
+				go func() {
+					time.Sleep(c.fullFor)
+					if c.startTime > 0 {
+						r.sleepFor(c.startTime)
+					}
+					r.router.Slots.Inherit("a", -1)
+				}()
+				client := r.connect()
+				client.send(get)
+				client.expect(c.status, c.after)
+			})
+		})
+	}
+}
+
+// sleepFor lets the backend sleep, and returns when it is awake again.
+func (r *rig) sleepFor(d time.Duration) {
+	awake := r.router.Snapshot()
+	asleep := *awake
+	meshtest.EditBackends(&asleep.Backends, func(all []mesh.Backend) { all[0].Registration = &mesh.Registration{Failing: mesh.Asleep} })
+	r.router.Update(&asleep, time.Now())
+	time.Sleep(d)
+	r.router.Update(awake, time.Now())
+}
+
 func TestLogNamesTheAppOfAFailedLoginServer(t *testing.T) {
 	inBubble(t, mesh.Service{Routes: parseRoutes(t, "/ forward_auth=web/check")}, "", func(r *rig) {
 		r.server.Requests.Configure(r.t.TempDir()+"/requests", time.Hour)
