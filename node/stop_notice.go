@@ -47,7 +47,7 @@ func (p *process) inPublicZone() bool {
 func (n *Node) reportStopped(ctx context.Context) {
 	if !n.upgrader.Retired() && !n.installation.IsAbandoned() {
 		n.sendYieldedChanges(ctx)
-		n.sendStopNotice(ctx)
+		n.sendStopNotice(ctx, n.isLeaving.Load())
 	}
 }
 

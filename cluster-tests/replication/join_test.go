@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -209,4 +210,39 @@ func TestMembers(t *testing.T) {
 	c.Start(t) // a POP that left may come back
 	harness.WaitForMesh(t, m.POPs...)
 	harness.WaitForEqualRows(t, harness.ConvergeTimeout, m.POPs...)
+}
+
+// TestPOPLeavesAfterItsLastClient: while a POP drains after "pop leave", the others count its clients. It announces
+// the leave however the drain ends.
+func TestPOPLeavesAfterItsLastClient(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	m := harness.PlanMesh(t, 3, "EDGEPROXY_DRAIN_SECS=600")
+	stays, drained, aborted := m.POPs[0], m.POPs[1], m.POPs[2]
+	stays.Seed(t, harness.StartBackend(t, "a", "sa").Row())
+	m.Start(t)
+	var clients []*harness.ClientConn
+	for _, p := range m.POPs[1:] {
+		p.WaitFor(t, func() error { return p.CheckBackend("", "a") })
+		clients = append(clients, p.ConnectToBackend(t, ""))
+		if code, _, errs := p.Run(t, "pop", "leave"); code != 0 {
+			t.Fatalf("leave: %d %q", code, errs)
+		}
+		stays.WaitFor(t, func() error { return stays.CheckPOPState(p, "stopping") })
+		if code, _, errs := stays.Run(t, "pop", "forget", p.Node); code == 0 || !strings.Contains(errs, "alive") {
+			t.Errorf("forget a POP that drains: %d %q", code, errs)
+		}
+	}
+	stays.WaitFor(t, func() error { return stays.CheckConnections("a", 2) })
+
+	clients[0].Close()
+	waitForMember(t, drained.Node, "left", stays)
+	stays.WaitFor(t, func() error {
+		_ = aborted.Cmd.Process.Signal(syscall.SIGTERM) // the second one aborts the drain; it fails when the POP has ended
+		return stays.CheckMember(aborted.Node, "left")
+	})
+	for _, p := range m.POPs[1:] {
+		if code := p.Wait(t, harness.WaitTimeout); code != 0 {
+			t.Errorf("%s has ended with %d", p.Node, code)
+		}
+	}
 }

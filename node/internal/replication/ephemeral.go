@@ -20,7 +20,6 @@ const (
 	ephemeralInterval = time.Second
 	ephemeralSilence  = 30 * time.Second // after which a failed ephemeral POP is lost
 	exitTime          = 5 * time.Second  // for which a POP that has left may still run, and write its rows again
-	handOverTimeout   = 2 * time.Second  // for the last writes of this POP
 )
 
 // CacheTime is the time for which resolvers may still return a POP after the other POPs have left it out of their
@@ -35,7 +34,7 @@ func (r *Replication) removeEphemeralPOPs(ctx context.Context) {
 		var ended []string
 		for _, p := range goneEphemeral(list) {
 			if r.expulsion.Excludes(p.Name) || r.streams.Heard(p.Name) {
-				continue // an expulsion can be cancelled, and a POP drains after "pop leave"
+				continue // an expulsion can be cancelled, and a POP that has left may still pass on its last writes
 			}
 			since := cmp.Or(goneSince[p.Name], time.Now())
 			stillGone[p.Name] = since
@@ -112,26 +111,4 @@ func (r *Replication) lose(ctx context.Context, name string, silentSince time.Ti
 	r.knownPeers.SetLost(name, silentSince)
 	r.Membership.Refresh()
 	r.logRetry(ctx, "rows of ephemeral POPs", r.ensureEphemeralRow(ctx, name))
-}
-
-// endEphemeral takes this POP out of the mesh after its last client. Unlike the stop notice, a leave also
-// reaches POPs that have no stream to this one.
-func (r *Replication) endEphemeral(ctx context.Context, sendStopNotice func()) {
-	_ = r.expireOwnRows(ctx) // without it, only the POPs that see the leave clean up at once
-	r.handOverWrites(ctx)
-	sendStopNotice()
-	if err := r.Membership.Leave(ctx); err != nil {
-		r.log.Warn().Err(err).Msg("stopping without having left the mesh")
-	}
-	r.handOverWrites(ctx) // the API has answered meanwhile
-}
-
-// handOverWrites waits until the connected POPs have the writes of this one.
-func (r *Replication) handOverWrites(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
-	defer cancel()
-	_, _ = r.TakeLocalChanges(ctx) // it logs its errors
-	if lacking, _ := r.records.AwaitReceived(ctx, r.cfg.Life.Node, r.streams); lacking != "" {
-		r.log.Warn().Str("peer", lacking).Msg("stopping before another POP has confirmed the last changes")
-	}
 }
