@@ -1,12 +1,10 @@
 package htaccess
 
-import (
-	"slices"
-)
+import "slices"
 
 // This file applies the lines of mod_rewrite and mod_alias that refuse a path. rewrite.go reads them.
 
-// Target is what a requested path leads to.
+// Target is what a requested path leads to. The order matters: a rule applies to all targets up to one.
 type Target uint8
 
 const (

@@ -122,6 +122,9 @@ func TestTopFileNamesOnlyItsRefusals(t *testing.T) {
 		"<IfModule other>\n" + allowlist + "</IfModule>":                                 2,
 		lookAhead + "Order allow,deny\n</FilesMatch>":                                    2,
 		"php_value memory_limit 1G\nDeny from 192.0.2.1":                                 2,
+		"Require valid-user\n<If hook>\nRequire all granted\n</If>":                      3,
+		"Require valid-user\n<Limit OPTIONS>\nSatisfy any\n</Limit>":                     3,
+		denial + lookAhead + "Require all granted\n</FilesMatch>":                        3,
 	} {
 		if got := htaccess.Parse(text).AsTop().IgnoredLine(); got != want {
 			t.Errorf("%q: line %d is named, want %d", text, got, want)
@@ -134,6 +137,8 @@ func TestTopFileAndSubdirectories(t *testing.T) {
 		"php_value memory_limit 1G|" + denial + "|Satisfy any":                      htaccess.Open,
 		"<IfModule !mod_authz_core.c>\nDeny from all\n</IfModule>|Redirect /a /b":   htaccess.NotUnderstood,
 		lookAhead + "Require all granted\n</FilesMatch>|" + allowlist:               htaccess.NeedsGuard,
+		"<Limit OPTIONS>\nSatisfy any\n</Limit>|" + allowlist:                       htaccess.NeedsGuard,
+		"<If hook>\nSatisfy any\n</If>|<Files a.txt>\n" + denial + "</Files>":       htaccess.Closed,
 		"Satisfy any\nDeny from all\nAllow from env=hook\nRequire user a|" + denial: htaccess.Closed,
 	} {
 		path := pathOf(texts)
