@@ -3,10 +3,14 @@ package files
 import (
 	"fmt"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/files/fileserver"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
@@ -37,6 +41,38 @@ func TestRoutesAreComparedOncePerSnapshot(t *testing.T) {
 		return false
 	}
 	s.firstUnanswered(b, lines)
+}
+
+func TestAcceptedTopFileEndsOnlyTheOutageAboutADenial(t *testing.T) {
+	router := route.NewRouter(route.NewAffinity(0, 0))
+	router.Update(mesh.NewSnapshot(mesh.POP{}, mesh.Rows{
+		Services:     [][]any{append([]any{"web"}, make([]any, len(mesh.ServiceColumns)-1)...)},
+		NamedOptions: [][]any{{"services/web/http", "1.1"}}}, nil), time.Now())
+	s, b := &Servers{router: router, memory: fileserver.NewMemory()}, &mesh.Backend{App: "web", Files: t.TempDir(), PHP: "127.0.0.1:9000"}
+	s.access.Store(fileserver.NewAccess([]string{b.Files}).ForPHP(nil, true))
+	for _, c := range []struct {
+		text, accepted string
+		isOutage       bool
+	}{
+		{"Require all denied", "sub/.htaccess", true},
+		{"Require all denied", ".htaccess", false},
+		{"RewriteEngine On\nRewriteRule ^$ - [F]", "sub/.htaccess", true},
+		{"RewriteEngine On\nRewriteRule ^$ - [F]", ".htaccess", false},
+		{"Require valid-user", ".htaccess", true},
+	} {
+		for name, text := range map[string]string{"index.php": "<?php", ".htaccess": c.text} {
+			if err := os.WriteFile(filepath.Join(b.Files, name), []byte(text), 0o644); err != nil {
+				t.Fatal(err)
+			}
+		}
+		s.accepted.Store(&[]string{filepath.Join(b.Files, c.accepted)})
+		switch got := s.problemOf(b); {
+		case (got != nil) != c.isOutage:
+			t.Errorf("%q with %s accepted: the problem is %+v", c.text, c.accepted, got)
+		case got != nil && got.Severity != api.Outage:
+			t.Errorf("%q: %+v is no outage", c.text, got)
+		}
+	}
 }
 
 func TestClientRulesAreKeptUntilOneExpires(t *testing.T) {

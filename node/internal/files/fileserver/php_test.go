@@ -94,7 +94,17 @@ func TestTopHtaccessAppliesToFilesScriptsAndMissingPaths(t *testing.T) {
 	const byRewrite, open = `404 ".htaccess" denies it in line`, "runs /index.php; for all"
 	expectResults(t, d, map[string]string{"/a.css": "200", "/a.sql": `404 ".htaccess" denies it;`, "/login.php/x": `".htaccess" admits only`,
 		"/": byRewrite, "/cron/": byRewrite, "//cr%6fn/missing": byRewrite, "/api.php/keys": byRewrite, "/a/" + strings.Repeat("a", 5000) + ".bak": byRewrite,
+		"/./cron/missing": byRewrite, "/api.php/./keys": byRewrite,
 		"/api.php/users": "runs /api.php; for all", "/page": open, "/vendor/login": open, "/missing.sql": open})
+}
+
+func TestDotSegmentsAddNoHtaccess(t *testing.T) {
+	d := phpSite(tree(t, "srv/site/index.php", "srv/site/a/index.html"))
+	writeHtaccess(t, d.Path, "php_value memory_limit 1G") // it would be named below the top
+	expectResults(t, d, map[string]string{"/./././page": "runs", "/.": "runs", "/./a/": "404"})
+	if got := d.Ignored(); len(got) > 0 {
+		t.Errorf("requests have noted %v", got)
+	}
 }
 
 func TestOpenedPathLiftsOnlyTheGuardOfTheWholeSite(t *testing.T) {
@@ -124,6 +134,8 @@ func TestTopHtaccessClosesTheSite(t *testing.T) {
 		{app, strings.Repeat("\n", 1<<20+1), "1 MB false false}"},
 		{pictures, onlyPictures, "{ false false}"},
 		{pictures, denial, "rules) false true}"},
+		{pictures, "<Files *.php>\nRequire local\n</Files>", "{ false false}"},
+		{pictures, "Require local", "--allow true false}"},
 	} {
 		writeHtaccess(t, c.site.Path, c.text)
 		if got := fmt.Sprint(c.site.ClosedByTop()); !strings.HasSuffix(got, c.want) {

@@ -1,6 +1,7 @@
 package fileserver
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"path"
@@ -33,11 +34,10 @@ func IsOpenedByRoute(r *http.Request, guardReason string) bool {
 
 // stricterGuard returns the one of two reasons that is harder to satisfy. Each may be "".
 func stricterGuard(a, b string) string {
-	isWeak := a == "" || a == TopGuard
-	if isWeak && b != "" {
-		return b
+	if a == TopGuard {
+		return cmp.Or(b, a)
 	}
-	return a
+	return cmp.Or(a, b)
 }
 
 // deniedError says which .htaccess closes a path to all clients.
@@ -47,6 +47,7 @@ func (e deniedError) Error() string {
 	return string(e) + "; change that rule to open it (php_htaccess: false ignores all such rules)"
 }
 
+// isByHtaccess reports whether an .htaccess is the cause of an error.
 func isByHtaccess(err error) bool {
 	switch err.(type) {
 	case deniedError, unreadableError:
@@ -75,9 +76,9 @@ type lookup struct {
 
 // verdict has an error if the name is closed. If only some clients are admitted, it has the reason why the request needs a guard.
 type verdict struct {
-	guardReason string
-	err         error
-	isExcepted  bool // the name is denied, but its request goes to the front controller
+	guardReason        string
+	err                error
+	isDeniedButMissing bool // so its request goes to the front controller
 }
 
 // knownVerdict holds as long as the path has these files.
@@ -91,12 +92,13 @@ func (d Dir) checkHtaccess(top *handle, name, pathInfo string, via via) (guardRe
 	if !d.PHP || !d.Access.obeysHtaccess {
 		return "", nil
 	}
-	dir, base := path.Split(strings.TrimPrefix(name, "/"))
+	name = dropDots("/" + strings.TrimPrefix(name, "/"))
+	dir, base := path.Split(name[1:])
 	rules, err := d.readRules(top, dir)
 	if err != nil {
 		return "", err
 	}
-	return d.judge(rules, lookup{d.Path, dir, base, shorten(pathInfo), via})
+	return d.judge(rules, lookup{d.Path, dir, base, shorten(dropDots(pathInfo)), via})
 }
 
 // checkMissing is checkHtaccess for a path that goes to the front controller.
@@ -104,6 +106,7 @@ func (d Dir) checkMissing(top *handle, name string) (guardReason string, err err
 	if !d.Access.obeysHtaccess {
 		return "", nil
 	}
+	name = dropDots(name)
 	dir, base := splitAtMissing(top, name)
 	rules, err := d.readRules(top, dir)
 	if err != nil {
@@ -112,6 +115,18 @@ func (d Dir) checkMissing(top *handle, name string) (guardReason string, err err
 	}
 	rest := name[min(len(name), len("/"+dir+base)):] // the name of a directory may lack its slash
 	return d.judge(rules, lookup{d.Path, dir, shorten(base), shorten(rest), asMissing})
+}
+
+// dropDots removes the segments "." of a path, as Apache does. Each would hide the path from a pattern, and add
+// the .htaccess of its directory once more.
+func dropDots(name string) string {
+	for strings.Contains(name, "/./") {
+		name = strings.ReplaceAll(name, "/./", "/")
+	}
+	if strings.HasSuffix(name, "/.") {
+		return strings.TrimSuffix(name, ".")
+	}
+	return name
 }
 
 // shorten removes the middle of a text that exceeds maxRest, because most patterns are about the ends of a path.
@@ -127,7 +142,7 @@ func (d Dir) judge(rules pathRules, l lookup) (guardReason string, err error) {
 		return "", nil
 	}
 	v := d.Memory.parsed.verdictOf(rules, l)
-	if v.err == nil && !v.isExcepted {
+	if v.err == nil && !v.isDeniedButMissing {
 		d.noteIgnored(rules)
 	}
 	return v.guardReason, v.err
@@ -159,7 +174,7 @@ func (r pathRules) verdictOf(l lookup) verdict {
 	access, by := decide(r.files, l)
 	switch {
 	case access == htaccess.Closed && l.via == asMissing: // an app may have pages with the name of a private directory, as in /vendor/login
-		return verdict{guardReason: r.guardBesideDenial(), isExcepted: true}
+		return verdict{guardReason: r.guardBesideDenial(), isDeniedButMissing: true}
 	case access == htaccess.Closed:
 		return verdict{err: deniedError(fmt.Sprintf("%.100q denies it", r.names[by]))}
 	}
