@@ -23,9 +23,10 @@ func (b *Backend) RowEndpoint() Endpoint {
 	return e
 }
 
-// IsOnLoopback reports whether the backend has a loopback address, or the name localhost, which need not be resolved yet.
+// IsOnLoopback reports whether the backend has a loopback address, or a usual name for one, which need not be resolved yet.
 func (b *Backend) IsOnLoopback() bool {
-	return b.Addr.Addr().IsLoopback() || strings.TrimSuffix(b.Host, ".") == "localhost"
+	name := strings.TrimSuffix(b.Host, ".")
+	return b.Addr.Addr().IsLoopback() || strings.HasSuffix(name, ".localhost") || name == "localhost.localdomain" || name == "ip6-localhost"
 }
 
 var tlsOptions = []schema.Column{

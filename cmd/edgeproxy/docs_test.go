@@ -21,7 +21,7 @@ var foreignNames = strings.Fields(`--network --only --scale accept_ra add_header
 	client_max_body_size decode_error epoll_pwait handle_errors handle_path header_up kill_timeout limit_req path_beg path_regexp
 	proxy_hide_header proxy_read_timeout remote_ip request_body response_header_timeout sched_yield temp_store tls_config use_backend
 	--volume expires_in file_server proxy_params real_ip_header server_name set_real_ip_from try_files
-	auto_prepend_file fastcgi_pass path_end post_max_size process_control_timeout upload_max_filesize client_auth ssl_verify_client
+	auto_prepend_file fastcgi_pass path_end php_flag post_max_size process_control_timeout upload_max_filesize client_auth ssl_verify_client
 	http_req_rate force_https internal_port prefer_instance primary_region proxy_proto replay_cache
 	auto_start_machines auto_stop_machines min_machines_running`)
 

@@ -62,7 +62,14 @@ func (n *leaseNeeds) updateRegions(t *Table) {
 		}
 	}
 	maps.DeleteFunc(n.inRegion, func(_ string, count int) bool { return count == 0 })
-	n.snap, n.regions = t.Snapshot, slices.Sorted(maps.Keys(n.inRegion))
+	regions := slices.Collect(maps.Keys(n.inRegion))
+	for b := range t.Snapshot.Unresolved() {
+		if t.needsLender(b) {
+			regions = append(regions, string(b.Region))
+		}
+	}
+	slices.Sort(regions)
+	n.snap, n.regions = t.Snapshot, slices.Compact(regions)
 }
 
 // needsLender reports whether a backend, which may be nil, has a hard limit that its own POP does not count.

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"net/netip"
 	"slices"
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
@@ -28,18 +29,38 @@ func (a *Admin) newRefuser(ctx context.Context, isForced bool) refuser {
 
 // refuse returns the refusal of a change, or nil. Its field is the one that lifts it.
 func (r refuser) refuse(before, after *mesh.Snapshot) error {
-	if err := r.forced.Lift(guards.Refusal(before, after, r.pop)); err != nil {
+	if err := r.forced.Lift(guards.Refusal(before, withKnownAddrs(before, after), r.pop)); err != nil {
 		return &mesh.FieldError{Field: "force", Message: err.Error()}
 	}
 	return nil
 }
 
-// refuseBackend checks the change of a backend. b has its new row, and its resolved address.
+// withKnownAddrs returns after with the addresses that the host names of its backends have in before.
+func withKnownAddrs(before, after *mesh.Snapshot) *mesh.Snapshot {
+	known, resolved := map[string]netip.Addr{}, map[string]*mesh.Backend{}
+	for b := range before.Backends.Where(mesh.Named).All() {
+		if b.Addr.Addr().IsLoopback() { // no other address leads to a refusal
+			known[b.Host] = b.Addr.Addr()
+		}
+	}
+	for b := range after.Backends.Where(mesh.Named).All() {
+		if addr, isKnown := known[b.Host]; isKnown && !b.Addr.IsValid() {
+			resolved[b.ID] = new(*b)
+			resolved[b.ID].Addr = netip.AddrPortFrom(addr, b.Addr.Port())
+		}
+	}
+	next := new(*after)
+	next.Backends = after.Backends.With(resolved)
+	return next
+}
+
+// refuseBackend checks the change of a backend. b has its new row, and its address if the command has resolved its name.
 func (r refuser) refuseBackend(tx *sqlite.Tx, b *mesh.Backend) error {
 	before := r.current()
 	enablesApp := b.IsEnabled() && !before.Backends.Where(mesh.Enabled).HasApp(b.App)
 	mayShutOut := enablesApp && slices.ContainsFunc(before.ClientRules, guards.ClosesOneApp)
-	if !guards.MayTrust(b) && !mayShutOut {
+	mayResolveToLoopback := b.Host != "" && !b.Addr.IsValid()
+	if !guards.MayTrust(b) && !mayResolveToLoopback && !mayShutOut {
 		return nil
 	}
 	after, err := tables.ReadWithBackends(tx, before, b)

@@ -84,6 +84,7 @@ func TestNoCommandPublishesATrustingServer(t *testing.T) {
 		{"the backend comes last", "", []command{public}, redis, refused},
 		{"the listener comes last", "", []command{local, redis}, public, refused},
 		{"IPv6", "", []command{public}, at("[::1]:25"), refused},
+		{"a name for loopback", "", []command{public}, at("db.localhost:25"), refused},
 		{"TLS", "", []command{public}, at("https://127.0.0.1:9200"), refused},
 		{"a disabled backend", "", []command{public}, at("127.0.0.1:6379", "healthy", false), refused},
 		{"a file", "", nil, file(":7000"), refused},

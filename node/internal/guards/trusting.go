@@ -64,7 +64,8 @@ func trustingRefusal(before, after *mesh.Snapshot, pop POP) error {
 		place = "the default listener (" + place + ")"
 	}
 	return fmt.Errorf("every client of %s would reach the loopback backend %s and look local to it, "+
-		"and %s (port %d) may ask local clients for no password; choose one:\n"+
+		"and %s (port %d) may ask local clients for no password; "+
+		"choose one and try again, or set listen, client_rules or proxy_protocol in your file:\n"+
 		"* serve only programs on the POPs' machines: edgeproxy service set %[5]s --listen 127.0.0.1:PORT\n"+
 		"* admit only your networks: edgeproxy client allow NETWORK --app %[5]s, and edgeproxy client deny all --app %[5]s\n"+
 		"* add --proxy-protocol v2, if the server reads that header\n"+

@@ -37,7 +37,7 @@ func (r *Registry) CheckHeartbeat(id, from string) error {
 func (r *Registry) checkOtherApps(b *mesh.Backend, agent agentHost) error {
 	snap := r.router.Snapshot()
 	for other := range snap.Backends.Lookup(byAddrPort, addrPortKey(b)) {
-		if other.App == b.App || areApart(b.At, other.At) {
+		if other.App == b.App || other.Expired || areApart(b, other) {
 			continue
 		}
 		// At another POP, a loopback or container address is that of another machine.
@@ -60,21 +60,24 @@ func addrPortKey(b *mesh.Backend) string {
 	return netip.AddrPortFrom(b.Addr.Addr().WithZone(""), b.Addr.Port()).String()
 }
 
-// areApart reports whether two values of Backend.At name two POPs, or two regions. Otherwise one POP may connect to both
-// backends, and then reaches the same server.
-func areApart(a, b string) bool {
-	return a != "" && b != "" && a != b && mesh.ReachIsRegion(a) == mesh.ReachIsRegion(b)
+// areApart reports whether two backends with the same private address name two POPs, or two regions. Otherwise one POP
+// may connect to both, and then reaches the same server.
+func areApart(a, b *mesh.Backend) bool {
+	isPrivate := a.Addr.Addr().IsPrivate() || a.Addr.Addr().IsLoopback()
+	haveTwoPlaces := a.At != "" && b.At != "" && a.At != b.At
+	return isPrivate && haveTwoPlaces && mesh.ReachIsRegion(a.At) == mesh.ReachIsRegion(b.At)
 }
 
 // isOnMachineOf reports whether the agent is on the machine of a server. isReachedHere says whether the server's address
 // means what it does at this POP. Unlike for isBeside, a network that several machines share is not enough.
 func (a agentHost) isOnMachineOf(server netip.Addr, isReachedHere bool) bool {
 	source, server := a.addr.WithZone(""), server.WithZone("")
-	if source == server && !source.IsLoopback() {
-		return true
+	isTheServer := source == server && !source.IsLoopback()
+	if !isReachedHere { // a container of this machine can have the same address as the far one
+		return isTheServer && !slices.ContainsFunc(a.containerNetworks(), func(n netip.Prefix) bool { return n.Contains(server) })
 	}
-	if !isReachedHere {
-		return false
+	if isTheServer {
+		return true
 	}
 	isOwn := func(addr netip.Addr) bool {
 		return addr.IsLoopback() || slices.ContainsFunc(a.popNetworks(), func(n netip.Prefix) bool { return n.Addr() == addr })

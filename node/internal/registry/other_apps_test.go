@@ -34,6 +34,8 @@ func TestTokenKeepsToItsApp(t *testing.T) {
 		{"the same container address at two POPs", "10.0.0.6", "172.17.0.2:80", "here", "far", false},
 		{"the same address in two regions", "10.0.0.6", "10.0.0.5:80", "region:eu", "region:us", false},
 		{"no POP, so the far one connects to its container", "127.0.0.1", "172.17.0.2:80", "", "far", true},
+		{"the same from a container with that address", "172.17.0.2", "172.17.0.2:80", "", "far", true},
+		{"a public address at two POPs", "10.0.0.6", "192.0.2.5:80", "here", "far", true},
 		{"no POP, so the far one connects to its loopback", "127.0.0.1", "127.0.0.1:80", "", "far", true},
 		{"a region, which may have the other's POP", "10.0.0.6", "10.0.0.5:80", "region:eu", "here", true},
 		{"a POP, although all reach the other", "10.0.0.6", "10.0.0.5:80", "here", "", true},
@@ -59,6 +61,7 @@ func TestHeartbeatIsJudgedByTheBackendsOfNow(t *testing.T) {
 		"no app":          {mesh.Backend{Addr: addr}, true},
 		"the same app":    {mesh.Backend{App: "web", Addr: addr}, false},
 		"another port":    {mesh.Backend{App: "staff", Addr: netip.AddrPortFrom(addr.Addr(), 81)}, false},
+		"an expired row":  {mesh.Backend{App: "staff", Addr: addr, Expired: true}, false},
 		"a deleted row":   {mesh.Backend{App: "staff", Addr: addr, Deleted: true}, false},
 	} {
 		c.other.ID = "other"

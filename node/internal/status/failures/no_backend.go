@@ -95,7 +95,7 @@ func (m *Monitor) whyNoBackend(app string, snap *mesh.Snapshot, now time.Time) s
 		return ""
 	case sleeps:
 		return backendsAsleep
-	case unresolved:
+	case unresolved && !down:
 		return backendsUnresolved
 	case down && drained:
 		return backendsMixed

@@ -26,7 +26,11 @@ func Unusable(snap *mesh.Snapshot, d DefaultListener, now time.Time) map[string]
 		}
 		switch {
 		case rule != nil && !e.IsLogin:
-			all[app] = deniedWarning(app, e.place, rule)
+			w := deniedWarning(app, e.place, rule)
+			if app == "" && rule.App != "" && ShutOuts(snap, d, now) != nil { // without the rule, its own app would be open
+				w.Command = listenCommand(rule.App)
+			}
+			all[app] = w
 		case served || e.Apps == nil:
 			all[app] = api.Warning{}
 		case first.Cause != "" && e.Site.HTTP != "" && dispatch.Maintenance(snap, e.Site, e.Target) != nil:
