@@ -16,7 +16,7 @@ func TestStopLockEndsWithItsCommandAndNotWithAChild(t *testing.T) {
 		t.Fatal(err)
 	}
 	waitWhile := func(path string) string { return "while [ -e " + path + " ]; do sleep 0.02; done" }
-	stop := runCommand(waitWhile(dir)+" & "+waitWhile(hold)+"; exit 75", lock.take())
+	stop := runCommand(waitWhile(dir)+" >/dev/null 2>&1 & "+waitWhile(hold)+"; exit 75", lock.take())
 	adopted := lock.adopt()
 	if adopted == nil || newStopLock(dir, "another address").adopt() != nil {
 		t.Fatal("want a running stop command for this backend alone")
