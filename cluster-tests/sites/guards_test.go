@@ -78,7 +78,14 @@ func TestAPOPHearsItsPeersBeforeItDropsAGuard(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := prepare(t)
-			s.Start(t)
+			s.near.Start(t)
+			harness.StartAll(t, s.POPs[1:]...)
+			s.near.WaitFor(t, func() error { // in a large mesh, not all POPs have streams to each other
+				if members := s.near.Status(t).Members; len(members) < len(s.POPs) {
+					return fmt.Errorf("the POP knows only %v", members)
+				}
+				return nil
+			})
 			harness.MustRunAt(t, s.near, "service add web --http --mode tcp --wait 30s")
 			s.addTwoGuards(t)
 			harness.MustRunAt(t, s.near, "client forget all --app web")
