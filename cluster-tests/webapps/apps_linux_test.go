@@ -22,7 +22,7 @@ var forgedHeaders = []string{
 	"-H", "True-Client-IP: 192.0.2.66", "-H", "CF_Connecting_IP: 192.0.2.66", "-H", "Client-IP: 192.0.2.66",
 }
 
-// forgerAddr is what an app sees for a visitor with forgedHeaders, because visitorAddr is a loopback address, like that of a relay.
+// forgerAddr is the client address that an app gets for a request with forgedHeaders. The POP takes its loopback sender for a relay.
 const forgerAddr = "192.88.99.253"
 
 // startDjango returns the address of testdata/shop.py under gunicorn, which keeps idle connections for

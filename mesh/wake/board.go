@@ -30,7 +30,7 @@ const (
 	maxStates = 256
 )
 
-// State is what one POP knows of a backend whose agent starts and stops it.
+// State is one POP's record of a sleeper: its last reported state, and whether its agent asks that POP.
 type State struct {
 	POP      string    // that knows it
 	ID       string    // of the backend
@@ -55,7 +55,7 @@ func ParseState(pop, id, text string) (State, bool) {
 	return state, isComplete && err == nil && len(failing) <= mesh.MaxFailing
 }
 
-// Peers is what the current reports of the other POPs contain.
+// Peers holds the states and flags from the current reports of the other POPs.
 type Peers struct {
 	States    []State
 	LacksRows bool            // one of them asks for all states
@@ -72,7 +72,7 @@ type Board struct {
 	lacksRows   bool
 }
 
-// agent is what a POP has heard from an agent.
+// agent holds the last state and the open questions of one agent at this POP.
 type agent struct {
 	state     State     // from its heartbeats; Since is zero until one has brought a change
 	changedAt time.Time // when that one came

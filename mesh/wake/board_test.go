@@ -35,7 +35,11 @@ func TestStateAtAnotherPOP(t *testing.T) {
 		"only a former POP has lost it":               {wake.Peers{Heard: both, States: []wake.State{{POP: "ap"}}}, mesh.Asleep},
 	} {
 		for i, s := range c.peers.States {
-			c.peers.States[i], _ = wake.ParseState(s.POP, "model-0", s.Text())
+			parsed, isValid := wake.ParseState(s.POP, "model-0", s.Text())
+			if !isValid {
+				t.Fatalf("%s: cannot parse %q", name, s.Text())
+			}
+			c.peers.States[i] = parsed
 		}
 		rows, board := rowsAt(mesh.Asleep, 1), wake.NewBoard("us")
 		stateAt := func(now time.Time) string {

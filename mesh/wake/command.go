@@ -12,7 +12,7 @@ import (
 // ErrNotNow is the result of a stop command that keeps its backend awake on purpose.
 var ErrNotNow = errors.New("the backend is busy")
 
-// command is what a Sleeper knows of a start or stop command.
+// command holds the progress and the result of a start or stop command.
 type command struct {
 	began       time.Time
 	agreesSince time.Time // since when the check has shown its effect; zero if it does not

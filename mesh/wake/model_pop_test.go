@@ -71,7 +71,9 @@ func (p *pop) reaches(other *pop) bool {
 // connects reports whether the machines of a POP and a worker reach each other.
 func (w *world) connects(p *pop, b *worker) bool {
 	home := w.pops[b.index]
-	return !home.isMachineDead && (p == home || !p.isMachineCut && !home.isMachineCut)
+	neitherIsCut := !p.isMachineCut && !home.isMachineCut
+	hasWay := p == home || neitherIsCut
+	return hasWay && !home.isMachineDead
 }
 
 // mayUse reports whether a POP can send jobs to a worker. One that is cut off uses only that of its own machine.

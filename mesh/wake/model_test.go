@@ -259,7 +259,8 @@ func (w *world) addWorkerFault() {
 	}
 	// Only the agent knows that the port of these kinds can be open while they cannot serve. A new agent does not,
 	// and neither does a POP that cannot hear it.
-	isMisleadingNow := w.kind.freezes || w.kind.opensEarly && b.start != nil || w.kind.stopsLate && b.isEnding
+	isLoading, isEndingLate := w.kind.opensEarly && b.start != nil, w.kind.stopsLate && b.isEnding
+	isMisleadingNow := w.kind.freezes || isLoading || isEndingLate
 	misleadsAfterCrash := w.kind.freezes || w.kind.opensEarly && w.pops[b.index].isAlone()
 	switch {
 	case w.happens(time.Minute) && !isMisleadingNow:

@@ -18,7 +18,7 @@ func (a *Admin) explainProxyHeader(client netip.Addr) []string {
 	return []string{"This address is in trusted_proxies, so its request gets 502 without a PROXY header."}
 }
 
-// explainIdentity says which claims about the visitor in a request's header do not reach an app.
+// explainIdentity returns a sentence for each header about the visitor that the POP does not pass on to an app.
 func (a *Admin) explainIdentity(client netip.Addr, app string, h http.Header) (all []string) {
 	if s := a.cfg.Server; s != nil && httpmsg.IsLocalRelay(client, h) && !s.IsTrustedForwarder(client) {
 		all = append(all, "The app is told the client address "+httpmsg.UnknownVisitor.String()+

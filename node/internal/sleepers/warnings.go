@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/wake"
 )
@@ -15,7 +15,7 @@ import (
 // stopFailureLifetime is the time after which a failure ends if its agent has not repeated it.
 const stopFailureLifetime = api.SleepPollTime + 5*time.Second
 
-// stopFailure is why the last stop of a backend has failed, as its agent has last sent it.
+// stopFailure holds the reason for a failed stop, from the last question of the agent.
 type stopFailure struct {
 	app, text string
 	severity  string
@@ -28,16 +28,17 @@ func (s *Sleepers) setStopFailure(b *mesh.Backend, q api.SleepQuestion) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	text, last := api.PlainReason(q.StopFailure), s.stopFailures[b.ID]
-	switch {
-	case text == "":
+	if text == "" {
 		delete(s.stopFailures, b.ID)
-	case text == last.text:
-		s.stopFailures[b.ID] = stopFailure{b.App, text, last.severity, time.Now()}
-	case q.State == wake.MaySleep:
-		s.stopFailures[b.ID] = stopFailure{b.App, text, api.Risk, time.Now()}
-	default:
-		s.stopFailures[b.ID] = stopFailure{b.App, text, api.Advice, time.Now()}
+		return
 	}
+	severity := api.Advice
+	if text == last.text {
+		severity = last.severity // the agent asks other questions while it tries again
+	} else if q.State == wake.MaySleep {
+		severity = api.Risk
+	}
+	s.stopFailures[b.ID] = stopFailure{b.App, text, severity, time.Now()}
 }
 
 // FailedStops returns a warning for each agent of this POP whose last stop has failed.
@@ -69,16 +70,6 @@ func (s *Sleepers) KeptAwake() []api.Warning {
 		return nil
 	}
 	const text = "backends of %s stay awake, because they may be in use at POPs that do not answer: %s"
-	w := api.Warning{Text: fmt.Sprintf(text, firstNames(apps), firstNames(silent))}
-	return []api.Warning{w}
-}
-
-// firstNames sorts names, and lists a few of them.
-func firstNames(names []string) string {
-	const most = 3
-	slices.Sort(names)
-	if len(names) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
-	}
-	return strings.Join(names, ", ")
+	slices.Sort(apps)
+	return []api.Warning{{Text: fmt.Sprintf(text, human.List(apps, 3), human.List(silent, 3))}}
 }

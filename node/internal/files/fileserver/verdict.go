@@ -40,7 +40,7 @@ func stricterGuard(a, b string) string {
 	return cmp.Or(a, b)
 }
 
-// deniedError says which .htaccess closes a path to all clients.
+// deniedError is the error for a path that an .htaccess closes to all clients. Its text names that file.
 type deniedError string
 
 func (e deniedError) Error() string {

@@ -93,7 +93,7 @@ func (f *finder) find(h *history, snap *mesh.Snapshot, now time.Time) *Findings 
 		state := f.follow(streak, before, now)
 		b, known := snap.Backend(id)
 		reason := streak.Verdict()
-		named := known && b.Healthy && !b.Deleted && !b.Draining && state.othersServe(f.others(b, usable, snap, now)) && reason != outcome.Served
+		named := known && b.IsEnabled() && !b.Draining && state.othersServe(f.others(b, usable, snap, now)) && reason != outcome.Served
 		if named && !f.isDown(b, now) {
 			counter := f.server.Clients().Of(cmp.Or(snap.NamedBy[b.App], b.App))
 			found.Backends = append(found.Backends, BackendFailure{id, b.App, reason, counter.CallStatus()})

@@ -45,7 +45,7 @@ func (c *collector) apps(out page) {
 		own, _, why := c.parts.Router.Load(b, now)
 		s.connections += own
 		s.streams = s.streams.Plus(streams[b.ID])
-		if b.Healthy && !b.Deleted && !b.Draining {
+		if b.IsEnabled() && !b.Draining {
 			s.backends++
 		}
 		switch why {
