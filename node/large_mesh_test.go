@@ -13,6 +13,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh/httproute"
 	"github.com/edgeproxy/edgeproxy/proxy/ratelimit"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // TestLimitsAboveTheFanoutLimit: a POP passes on the ban of another one, and the POPs keep a hard limit together, also without its lender.
@@ -57,7 +58,7 @@ func checkBurst(t *testing.T, pops []*virtualPOP) (lender string) {
 	backend, _ := pops[0].router.Snapshot().Backend(limitedBackend)
 	query := route.Query{App: backend.App, Waits: true}
 	var served []route.Choice
-	for range time.Second / route.UrgentEvery {
+	for range time.Second / reports.UrgentEvery {
 		for _, p := range pops {
 			for range backend.HardLimit {
 				if c := p.router.Pick(query, nil, time.Now(), rand.Uint64()); c.Backend != nil {
@@ -66,7 +67,7 @@ func checkBurst(t *testing.T, pops []*virtualPOP) (lender string) {
 			}
 			lender = cmp.Or(lender, p.router.Explain(query, time.Now(), 0).Lender)
 		}
-		time.Sleep(route.UrgentEvery)
+		time.Sleep(reports.UrgentEvery)
 	}
 	if int64(len(served)) != backend.HardLimit {
 		t.Errorf("%d POPs serve %d clients with a limit of %d", len(pops), len(served), backend.HardLimit)

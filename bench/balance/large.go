@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // largeCase describes the clients of one app in a large mesh.
@@ -72,7 +72,7 @@ func killHolder(w *world) {
 	w.pass(2 * time.Second)
 	holder.dead = true
 	w.closeAll(func(*connection) bool { return true })
-	w.pass(route.ReportLifetime + time.Second)
+	w.pass(reports.Lifetime + time.Second)
 }
 
 func restartFive(w *world) {

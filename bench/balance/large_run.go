@@ -7,6 +7,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 const (
@@ -122,7 +123,7 @@ func (r *largeRun) search(v *visitor) {
 		if r.strict && choice.Lacks != "" {
 			r.awaitRight(v.pop, choice)
 		}
-		r.after(route.UrgentEvery, func() { r.search(v) })
+		r.after(reports.UrgentEvery, func() { r.search(v) })
 	default:
 		r.turnAway(v)
 	}

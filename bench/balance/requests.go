@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 const (
@@ -174,7 +175,7 @@ func (r *siteRun) send(b balancer, client netip.Addr, length time.Duration, arri
 	w := r.world
 	backend, done := b.pick(client)
 	if backend < 0 {
-		w.after(route.UrgentEvery, func() { r.send(b, client, length, arrived) })
+		w.after(reports.UrgentEvery, func() { r.send(b, client, length, arrived) })
 		return
 	}
 	if backend == 0 && r.slowBackend {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/edgeproxy/edgeproxy/proxy/route/escrow"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 const (
@@ -121,10 +122,10 @@ func (w *world) retryWaiting(p *pop, backend string) {
 func (w *world) awaitRight(p *pop, choice route.Choice) {
 	c := &client{wantedBackend: choice.Lacks, urgent: choice.Urgent, polls: true}
 	p.strict.queue = append(p.strict.queue, c)
-	w.after(route.UrgentEvery, func() { p.strict.queue = slices.DeleteFunc(p.strict.queue, func(o *client) bool { return o == c }) })
+	w.after(reports.UrgentEvery, func() { p.strict.queue = slices.DeleteFunc(p.strict.queue, func(o *client) bool { return o == c }) })
 	if !p.strict.asks {
 		p.strict.asks = true
-		w.after(route.UrgentEvery-tick, func() {
+		w.after(reports.UrgentEvery-tick, func() {
 			p.strict.asks = false
 			waiting, urgent := p.countWaiting(choice.Lacks)
 			w.sendMessages(p, p.strict.rights.Ask(w.now, choice.Lacks, waiting, urgent))
@@ -146,7 +147,7 @@ func (w *world) pickBackend(p *pop, c *client) {
 	}
 	c.delayed, c.wantedBackend, c.urgent = true, choice.Lacks, choice.Urgent
 	if !w.strict {
-		w.after(route.UrgentEvery, func() { w.pickBackend(p, c) })
+		w.after(reports.UrgentEvery, func() { w.pickBackend(p, c) })
 		return
 	}
 	p.strict.queue = append(p.strict.queue, c)

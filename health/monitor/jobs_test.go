@@ -12,7 +12,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 	"github.com/edgeproxy/edgeproxy/proxy/dialer"
-	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 	"github.com/rs/zerolog"
 )
 
@@ -36,7 +36,7 @@ func TestOnlyTimeoutsOfABusyWorkerAreExcused(t *testing.T) {
 				})
 			})
 			report := func(seq uint64) {
-				s.router.Learn(route.Report{POP: "us-1", Seq: seq, At: time.Now(), Counts: map[string]int64{"near": c.jobs}}, time.Now())
+				s.router.Learn(reports.Report{POP: "us-1", Seq: seq, At: time.Now(), Counts: map[string]int64{"near": c.jobs}}, time.Now())
 			}
 			report(1)
 			s.breakNear(c.worker)

@@ -40,11 +40,12 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/dialer"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 	"github.com/rs/zerolog"
 )
 
 // updateInterval is the time between two checks for suspected backends and expired leases.
-const updateInterval = route.ReportEvery
+const updateInterval = reports.Every
 
 // Config configures a Monitor.
 type Config struct {

@@ -6,12 +6,13 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // tell makes a POP send a regular report at the next tick, only to the named POPs.
-func (m *sharingMesh) tell(from int, to ...int) Report {
-	m.now = m.now.Add(UrgentEvery)
-	m.reporters[from].lastRegular = time.Time{}
+func (m *sharingMesh) tell(from int, to ...int) reports.Report {
+	m.now = m.now.Add(reports.UrgentEvery)
+	m.reporters[from].sender.Record(reports.Report{}, true, 2, true) // the last regular one was long ago
 	report, _ := m.routers[from].Report(&m.reporters[from], m.now)
 	report.POP, report.Seq = fmt.Sprint(from), uint64(m.now.UnixNano())
 	for _, pop := range to {
@@ -44,40 +45,22 @@ func TestClaimWaitsForItsAnswerButNotForEver(t *testing.T) {
 func TestQuestionAndAnswersEndWithTheExchange(t *testing.T) {
 	m := newSharingMesh(backend("db", "sa", hard(30)))
 	m.burst([3]int{20, 0, 0})
-	m.pass(3 * ReportEvery)
+	m.pass(3 * reports.Every)
 	for pop := range m.routers {
-		if notes := m.tell(pop).Notes; len(notes[questionTopic])+len(notes[answerTopic]) > 0 {
+		if notes := m.tell(pop).Notes; len(notes["q"])+len(notes["a"]) > 0 {
 			t.Errorf("POP %d still sends %v", pop, notes)
 		}
 	}
 }
 
-func TestAnswersToOthersAreIgnored(t *testing.T) {
-	const latest = 1 << 30
-	var g dialogue
-	g.learn(Notes{answerTopic: {numberNote(latest + 1), numberNote(latest - recentQuestions), {Text: "?"}, {Text: "zzzzzzzzzzzzzzzz"}}}, latest)
-	if g.answered != 0 {
-		t.Errorf("question %d counts as answered", g.answered)
-	}
-}
-
-// TestExcessOfAPeerIsNotSharedAtOnce: the first POP has just opened 6 of 9 slots. The second may not know that, and go by 3.
-func TestExcessOfAPeerIsNotSharedAtOnce(t *testing.T) {
-	parties := []party{{open: 6, wanted: 9}, {wanted: 9}, {wanted: 9}}
-	if left := leftByRises(9, parties, []int64{2, 0, 0}, 2); left != 0 {
-		t.Errorf("the third POP may take %d", left)
-	}
-	if left := min(divide(9, parties, 2), leftByRises(9, parties, []int64{6, 0, 0}, 2)); left != 1 {
-		t.Errorf("when all know of it, the third POP may take %d, want 1", left)
-	}
-}
-
 func TestWithdrawnQuestionIsNotOverdue(t *testing.T) {
 	m := newSharingMesh(singleWorkers(20)...)
-	m.reporters[0].claims = nil // as in a new process
+	m.restart(0) // the first report of a process asks a question, and the second withdraws it
+	m.tell(1, 0)
+	m.tell(2, 0)
 	m.tell(0, 1, 2)
 	m.tell(0, 1, 2)
-	m.pass(2 * silentAfter)
+	m.pass(2 * reports.SilentAfter)
 	if open := m.askUnheard(time.Second); open > 12 {
 		t.Errorf("%d of 20 slots are taken without an answer", open)
 	}
@@ -103,7 +86,7 @@ func TestAnswerHoldsForALimitThatAppearsLater(t *testing.T) {
 			prepare(m, 2)
 			m.setBackends(0, web)
 			m.pick(0, limit, true)
-			m.pass(3 * UrgentEvery) // the others answer the claim
+			m.pass(3 * reports.UrgentEvery) // the others answer the claim
 
 			m.setBackends(1, web)
 			m.setBackends(2, web)
@@ -118,7 +101,7 @@ func TestShareOfANewBackendReturnsWhenTheClaimEnds(t *testing.T) {
 	m, web := newSharingMesh(), backend("web", "sa", hard(30))
 	m.setBackends(0, web)
 	m.pick(0, 30, true)
-	m.pass(3 * UrgentEvery)
+	m.pass(3 * reports.UrgentEvery)
 
 	m.setBackends(1, web)
 	m.closeAll(0)

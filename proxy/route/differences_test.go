@@ -10,6 +10,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // describe returns all that picks read in a table, apart from the slots.
@@ -92,7 +93,7 @@ func TestExclusionsAreThoseOfLoad(t *testing.T) {
 			r.SetBroken(id, isOn)
 		case 2:
 			seq++
-			r.Learn(Report{POP: "us-1", Seq: seq, At: noon, Whole: isOn, Counts: map[string]int64{id: 1}}, noon)
+			r.Learn(reports.Report{POP: "us-1", Seq: seq, At: noon, Whole: isOn, Counts: map[string]int64{id: 1}}, noon)
 		case 3:
 			if target != nil && target.Reserve(0) {
 				held = append(held, Choice{Slot: target.Slot})

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/proxy/route/internal/hashes"
 )
 
 func TestExplainClaimsTheLowestScoreOnlyIfItHasWon(t *testing.T) {
@@ -15,7 +16,7 @@ func TestExplainClaimsTheLowestScoreOnlyIfItHasWon(t *testing.T) {
 	for i := range 200 {
 		m.pick(i%3, 5, false)
 		m.pass(time.Second / 10)
-		e := m.routers[0].Explain(Query{App: "myapp"}, m.now, mix(uint64(i)))
+		e := m.routers[0].Explain(Query{App: "myapp"}, m.now, hashes.Mix(uint64(i)))
 		hasWon := e.Chosen == e.Candidates[0].ID || e.Candidates[0].Score == e.Candidates[1].Score
 		if strings.Contains(e.Sentence(), ": lowest score") != hasWon {
 			t.Fatalf("%s\n%+v", e.Sentence(), e.Candidates)

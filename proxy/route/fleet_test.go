@@ -9,6 +9,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 func equalBackends(n int, limit int64) (all []mesh.Backend) {
@@ -38,7 +39,7 @@ func newCrowd(backends []mesh.Backend, clients [3]int) *crowd {
 		waiting: clients, events: map[time.Time][]func(){}, load: map[string]int64{},
 	}
 	for pop := range cr.routers {
-		cr.afterRandom(0, UrgentEvery, func() { cr.report(pop) })
+		cr.afterRandom(0, reports.UrgentEvery, func() { cr.report(pop) })
 	}
 	return cr
 }
@@ -53,7 +54,7 @@ func (cr *crowd) afterRandom(least, most time.Duration, f func()) {
 }
 
 func (cr *crowd) report(pop int) {
-	cr.afterRandom(UrgentEvery, 2*UrgentEvery, func() { cr.report(pop) })
+	cr.afterRandom(reports.UrgentEvery, 2*reports.UrgentEvery, func() { cr.report(pop) })
 	report, due := cr.routers[pop].Report(&cr.reporters[pop], cr.now)
 	report.POP, report.Seq = fmt.Sprint(pop), uint64(cr.now.UnixNano())
 	for i, to := range cr.routers {
@@ -100,7 +101,7 @@ func (cr *crowd) run(d time.Duration) {
 func TestLimitHoldsAtEachReplica(t *testing.T) {
 	for _, n := range []int{10, 20, 64, 256} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
-			if n > maxClaims {
+			if n > 64 {
 				needs.Slow(t)
 			}
 			cr := newCrowd(equalBackends(n, 4), [3]int{3 * n, 3 * n, 3 * n})
@@ -116,7 +117,7 @@ func TestLimitHoldsAtEachReplica(t *testing.T) {
 func TestRisesNearALimitAreReportedAtOnce(t *testing.T) {
 	m := newSharingMesh(equalBackends(256, 3)...)
 	m.pick(0, 256, true)
-	m.pass(UrgentEvery)
+	m.pass(reports.UrgentEvery)
 	if known := m.routers[1].Reported(m.now)[0].Connections(); known != 256 {
 		t.Errorf("another POP knows of %d of 256 connections", known)
 	}
@@ -124,9 +125,9 @@ func TestRisesNearALimitAreReportedAtOnce(t *testing.T) {
 
 func TestClaimedPlacesAreNotFreeWhenTheCountFalls(t *testing.T) {
 	m := newSharingMesh(equalBackends(1, 4)...)
-	m.routers[1].Learn(Report{POP: "0", Seq: math.MaxUint64 - 1, At: m.now, Counts: map[string]int64{"b0": 4}}, m.now)
-	notes := Notes{claimTopic: claimNotes(map[string]int64{"": dividesMark, "b0": 4})}
-	m.routers[1].Learn(Report{POP: "0", Seq: math.MaxUint64, At: m.now, Counts: map[string]int64{"b0": 1}, Notes: notes}, m.now)
+	m.routers[1].Learn(reports.Report{POP: "0", Seq: math.MaxUint64 - 1, At: m.now, Counts: map[string]int64{"b0": 4}}, m.now)
+	notes := reports.Notes{"claim": {dividing, {App: "b0", Text: "4"}}}
+	m.routers[1].Learn(reports.Report{POP: "0", Seq: math.MaxUint64, At: m.now, Counts: map[string]int64{"b0": 1}, Notes: notes}, m.now)
 	if waiting := m.pick(1, 1, true); waiting != 1 {
 		t.Error("a client did not wait for places that another POP still claims")
 	}
@@ -137,7 +138,7 @@ func TestCountsKeepUpWithTheTable(t *testing.T) {
 	m.pick(0, 600, true)
 	m.pass(time.Second)
 	m.closeAll(0)
-	if m.pass(ReportEvery); m.routers[0].WhenOpened() != nil {
+	if m.pass(reports.Every); m.routers[0].WhenOpened() != nil {
 		t.Error("a POP with unsent counts is idle")
 	}
 	m.pass(2 * time.Second)

@@ -12,6 +12,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/edgeproxy/edgeproxy/proxy/route/internal/marks"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // keyedPOP is a POP whose service web has an affinity key. Each backend has two slots, and its app is its id without the
@@ -91,7 +92,7 @@ func TestPOPThatPassesOverABusyBackendYieldsToOneThatDoesNot(t *testing.T) {
 	busy.SetRoundTrips(map[geo.Region]time.Duration{"us": 150 * time.Millisecond})
 	calm.now = calm.now.Add(75 * time.Millisecond) // just before the other's binding arrives
 	preferred := calm.hold(1, 0)
-	busy.Learn(Report{POP: "eu-2", Seq: 1, At: busy.now, Counts: map[string]int64{preferred.Backend.ID: 20}}, busy.now)
+	busy.Learn(reports.Report{POP: "eu-2", Seq: 1, At: busy.now, Counts: map[string]int64{preferred.Backend.ID: 20}}, busy.now)
 	first, second := busy.hold(1, 0), busy.hold(1, 0)
 	_, wait := busy.ProvisionalKey(roomQuery(1), busy.now)
 	if preferred.IsProvisional || first.Slot.ID == preferred.Slot.ID || !first.IsProvisional || !second.IsProvisional || wait != 200*time.Millisecond {
@@ -164,7 +165,7 @@ func TestKeyAtAFullBackend(t *testing.T) {
 
 func TestNewKeysSkipFullBackendsAndWaitIfAllAre(t *testing.T) {
 	p := newKeyedPOP(time.Hour, nil, fourBackends...)
-	p.Learn(Report{POP: "eu-2", Seq: 1, At: p.now}, p.now)
+	p.Learn(reports.Report{POP: "eu-2", Seq: 1, At: p.now}, p.now)
 	var held []Choice
 	for room := range 8 {
 		if held = append(held, p.hold(room, 0)); held[room].Backend == nil || held[room].IsProvisional {
@@ -267,7 +268,7 @@ func TestConnectionWithAKeyPassesNoLimitInALargeMesh(t *testing.T) {
 	q := Query{App: "web", Client: netip.MustParseAddr("192.0.2.1"), IsTCP: true, Waits: true}
 	first := p.Pick(q, nil, p.now, 0)
 	first.Slot.Release(0)
-	p.Learn(Report{POP: "eu-2", Seq: 1, At: p.now, Counts: map[string]int64{first.Backend.ID: 2}}, p.now)
+	p.Learn(reports.Report{POP: "eu-2", Seq: 1, At: p.now, Counts: map[string]int64{first.Backend.ID: 2}}, p.now)
 	if c := p.Pick(q, nil, p.now, 0); c.Backend == nil || c.Slot == first.Slot {
 		t.Errorf("the connection gets %+v", c.Backend)
 	}

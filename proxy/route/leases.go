@@ -24,9 +24,8 @@ const (
 
 // leasing decides which apps get their slots from a lender, and has the exchange that asks for them. Picks read it without a lock.
 type leasing struct {
-	below     atomic.Int64 // an app is leased if it has fewer slots than this; 0: no app is
-	isRetired atomic.Bool  // see Router.Retire
-	exchange  *leases.Exchange
+	below    atomic.Int64 // an app is leased if it has fewer slots than this; 0: no app is
+	exchange *leases.Exchange
 }
 
 // setBelow sets below, and wakes the exchange if that is a change.
@@ -43,10 +42,10 @@ func (l *leasing) wake() {
 	}
 }
 
-// leasedBelow returns the value of leasing.below for this division.
-func (d *division) leasedBelow() int64 {
-	switch pops := int64(len(d.peers) + 1); {
-	case !d.divides:
+// leasedBelow returns the value of leasing.below if so many POPs divide the limits.
+func leasedBelow(pops int64) int64 {
+	switch {
+	case pops == 0:
 		return allApps
 	case pops >= minLeasingPOPs:
 		return pops
@@ -88,26 +87,6 @@ func (t *Table) isBackendLeased(id string) bool {
 // lease returns the lease of a backend for reading only.
 func (s *Slot) lease() *leases.Lease { return &s.readUsage().lease }
 
-// leaseCeiling returns the ceiling of a leased target.
-func (t *Target) leaseCeiling() int64 {
-	if t.Slot.used.leasing.isRetired.Load() {
-		return max(t.Slot.lease().Ceiling(), 1) // it can no longer ask
-	}
-	return t.Slot.lease().Ceiling()
-}
-
-// retiredCeiling returns the ceiling of a process that drains. The lender lends its reserve to other POPs. So beyond its
-// open connections it keeps only an equal share, and at most a fifth of the limit.
-func (t *Target) retiredCeiling(pops int64) int64 {
-	open := t.Slot.Connections()
-	return min(max(t.leaseCeiling(), open+1), open+max(t.hardLimit/max(pops, 5), 1), t.hardLimit)
-}
-
-// hasCeiling reports whether a share or a lease protects the target's limit.
-func (o *pickOptions) hasCeiling(t *Target) bool {
-	return (o.dividesLimits() || t.isLeased()) && o.purpose == toConnect
-}
-
 // limit is Target.limit for a search. Old counts of other POPs must not block a lease, because the lender knows better.
 func (o *pickOptions) limit(t *Target) int64 {
 	if t.isLeased() && o.purpose == toConnect {
@@ -116,33 +95,39 @@ func (o *pickOptions) limit(t *Target) int64 {
 	return t.limit(o.retention)
 }
 
-// reserveLeased is reserve for a leased target. The POP wants a lease there even if the client goes on to
-// another backend. Otherwise the leases would decide the balance.
-func (o *pickOptions) reserveLeased(t *Target) bool {
-	if t.Slot.ensureUsage().lease.Want() {
+// byLeases is the counter of a POP that gets its slots from a lender.
+type byLeases struct{}
+
+func (byLeases) ceiling(t *Target, _ time.Time) int64 { return t.Slot.lease().Ceiling() }
+
+// take makes the POP want a lease even if the client goes on to another backend. Otherwise the leases would decide the balance.
+func (byLeases) take(t *Target, _ waiter) bool {
+	lease := &t.Slot.ensureUsage().lease
+	if lease.Want() {
 		t.Slot.markUsed()
 		t.Slot.used.leasing.exchange.WakeIfIdle()
 	}
-	if !t.Slot.reserve(min(o.limit(t), t.leaseCeiling())) {
+	if !t.Slot.reserve(min(t.limit(0), lease.Ceiling())) {
 		return false
 	}
-	if wasGivenBack := t.Slot.Connections() > t.leaseCeiling(); wasGivenBack {
+	if wasGivenBack := t.Slot.Connections() > lease.Ceiling(); wasGivenBack {
 		t.Slot.Release(0)
 		return false
 	}
 	return true
 }
 
-// weighLease reports whether a lender may have a slot at the target, and whether that is likely enough to keep a
-// client from the next region.
-func (o *pickOptions) weighLease(t *Target) (hasRoom, isLikely bool) {
-	own := t.Slot.Connections()
-	hasRoom = own < t.limit(0) && !t.Slot.lease().IsFull(o.now)
-	return hasRoom, hasRoom && own < t.limit(1)
+func (byLeases) prospect(t *Target, now time.Time) prospect {
+	switch own := t.Slot.Connections(); {
+	case own >= t.limit(0) || t.Slot.lease().IsFull(now):
+		return noRoom
+	case own < t.limit(1):
+		return likely
+	}
+	return unlikely
 }
 
-// missLease makes this POP ask for a further slot at the target.
-func (t *Target) missLease() {
+func (byLeases) ask(t *Target, _ waiter) {
 	lease := &t.Slot.ensureUsage().lease
 	lease.Want()
 	t.Slot.markUsed()
@@ -207,9 +192,9 @@ func (r leaseRouter) Beside(id string, l *leases.Ledger) (n int64) {
 	}
 	r.estimate.mu.Lock()
 	defer r.estimate.mu.Unlock()
-	for name, p := range r.estimate.peers {
-		if count := p.counts[id]; count > 0 && !p.expired {
-			n += l.Uncounted(name, p.incarnation, count)
+	for p := range r.estimate.peers.Current() {
+		if count := p.Counts[id]; count > 0 {
+			n += l.Uncounted(p.Name, p.Incarnation, count)
 		}
 	}
 	return n
@@ -218,8 +203,8 @@ func (r leaseRouter) Beside(id string, l *leases.Ledger) (n int64) {
 func (r leaseRouter) IsLost(pop string) bool {
 	r.estimate.mu.Lock()
 	defer r.estimate.mu.Unlock()
-	p := r.estimate.peers[pop]
-	return p != nil && p.expired
+	p := r.estimate.peers.Get(pop)
+	return p != nil && p.IsExpired
 }
 
 // leasedSlot implements leases.Slots.
@@ -233,7 +218,7 @@ func (s leasedSlot) Usage() leases.Usage {
 // explainLease adds the lender to an explanation, if a client of the chosen backend would wait for it.
 func (t *Table) explainLease(e *Explanation) {
 	target := t.target(e.Chosen)
-	if target != nil && target.isLeased() && target.Slot.Connections() >= target.leaseCeiling() && !target.isFullInMesh() {
+	if target != nil && target.isLeased() && target.Slot.Connections() >= target.Slot.lease().Ceiling() && !target.isFullInMesh() {
 		e.Lender = target.Slot.used.leasing.exchange.Lender(string(target.Backend.Region))
 	}
 }

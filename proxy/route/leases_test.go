@@ -10,6 +10,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route/leases"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 func limitedBackend(id, app string, region geo.Region, limit int64) mesh.Backend {
@@ -61,7 +62,7 @@ func TestStartingPOPOfALargeMeshWaitsForItsLease(t *testing.T) {
 
 func TestLenderCountsOtherPOPsByTheirReports(t *testing.T) {
 	r, pass := newLender(limitedBackend("a", "web", "sa", 10))
-	r.Learn(Report{POP: "old", Seq: 1, At: noon, Counts: map[string]int64{"a": 6}}, noon)
+	r.Learn(reports.Report{POP: "old", Seq: 1, At: noon, Counts: map[string]int64{"a": 6}}, noon)
 	served := pickAll(r, 20, pass(4*time.Second))
 	if served += pickAll(r, 20, pass(2*leases.Interval)); served != 4 {
 		t.Errorf("%d clients are served beside 6 of 10", served)
@@ -71,7 +72,7 @@ func TestLenderCountsOtherPOPsByTheirReports(t *testing.T) {
 func TestOldCountsDoNotBlockALease(t *testing.T) {
 	r, pass := newLender(limitedBackend("a", "web", "sa", 10))
 	now := pass(4 * time.Second)
-	r.Learn(Report{POP: "other", Seq: 1, At: now, Counts: map[string]int64{"a": 10}}, now)
+	r.Learn(reports.Report{POP: "other", Seq: 1, At: now, Counts: map[string]int64{"a": 10}}, now)
 	r.ReceiveLeases("other", leases.Message{Asks: map[string]leases.Ask{"a": {Term: 1, Region: "sa", Limit: 10, WantsReserve: true}}}, now)
 	if pickAll(r, 1, pass(2*leases.Interval)) != 1 {
 		t.Error("the client waits, although the other POP has given its slots back")
@@ -91,7 +92,7 @@ func TestLenderCountsAPOPThatNoLongerBorrowsByItsReports(t *testing.T) {
 		now := pass(4 * time.Second)
 		last := leases.Ask{Term: 1, Region: "sa", Limit: 10, Open: 2, Need: 2, Held: 2, WantsReserve: c.wantsReserve}
 		r.ReceiveLeases("other", leases.Message{Order: leases.Order{Incarnation: 1}, Asks: map[string]leases.Ask{"a": last}}, now)
-		r.Learn(Report{POP: "other", Incarnation: c.incarnation, Seq: 1, At: now, Counts: map[string]int64{"a": 7}}, now)
+		r.Learn(reports.Report{POP: "other", Incarnation: c.incarnation, Seq: 1, At: now, Counts: map[string]int64{"a": 7}}, now)
 		served := 0
 		for range 10 {
 			served += pickAll(r, 20, pass(2*leases.Interval))
@@ -102,9 +103,10 @@ func TestLenderCountsAPOPThatNoLongerBorrowsByItsReports(t *testing.T) {
 	}
 }
 
-func TestRetiredProcessServesItsLastClientsWithoutALease(t *testing.T) {
+func TestProcessWithoutSuccessorServesItsLastClientsWithoutALease(t *testing.T) {
 	r, _ := newLender(limitedBackend("a", "web", "sa", 10))
-	if r.Retire(noon); pickAll(r, 5, noon) != 1 {
+	r.Retire(noon)
+	if r.AskSuccessor(true, noon); pickAll(r, 5, noon) != 1 {
 		t.Error("want one slot")
 	}
 }
@@ -113,7 +115,7 @@ func TestRetiredProcessGivesUpItsReserve(t *testing.T) {
 	r, pass := newLender(limitedBackend("a", "web", "sa", 100))
 	now := pass(5 * time.Second)
 	for i := range 9 {
-		r.Learn(Report{POP: fmt.Sprint(i), Seq: 1, At: now}, now)
+		r.Learn(reports.Report{POP: fmt.Sprint(i), Seq: 1, At: now}, now)
 	}
 	r.Retire(now)
 	if served := pickAll(r, 100, now); served != 10 {
@@ -156,7 +158,7 @@ func TestFullMeshLeasesOnlyAppsWithFewerSlotsThanPOPs(t *testing.T) {
 	for pops, want := range map[int][]string{5: nil, 6: {"few"}, 8: {"few"}, 9: {"few", "more"}} {
 		r := newRouter(snapshot("sa", limitedBackend("a", "few", "sa", 1), limitedBackend("b", "more", "sa", 4), limitedBackend("c", "more", "eu", 4)))
 		for i := range pops - 1 {
-			r.Learn(Report{POP: fmt.Sprint(i), Seq: 1, At: noon, Notes: Notes{claimTopic: claimNotes(map[string]int64{"": dividesMark})}}, noon)
+			r.Learn(reports.Report{POP: fmt.Sprint(i), Seq: 1, At: noon, Notes: reports.Notes{"claim": {dividing}}}, noon)
 		}
 		var rep Reporter
 		rep.Divides.Store(true)

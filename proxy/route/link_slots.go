@@ -28,7 +28,7 @@ func (l *limits) AdmitLink(id string, mayRefuse bool) (count *LinkCount, ok bool
 // askPOPs prepares the last attempt of a TCP client in a mesh without shares, and reports whether there is one. Reported
 // counts can be seconds old there, so the attempt ignores them, and takes only backends whose POP knows better.
 func (o *pickOptions) askPOPs(q *Query) bool {
-	hasShares := o.sharers.peers.Load() > 0
+	hasShares := o.shares.Peers() > 0
 	if !q.IsTCP || o.alone || hasShares || o.slots.strict {
 		return false
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // routerWithBackendAt returns the router of eu-1 with the backend db of pop. Another POP has reported that many connections.
@@ -15,7 +16,7 @@ func routerWithBackendAt(pop string, reported int64, now time.Time) *Router {
 	}
 	r := NewRouter(NewAffinity(0, 0))
 	r.Update(mesh.NewSnapshot(mesh.POP{Node: "eu-1", Region: "eu"}, rows, nil), now)
-	r.Learn(Report{POP: "ap-1", Seq: 1, At: now, Whole: true, Counts: map[string]int64{"db": reported}}, now)
+	r.Learn(reports.Report{POP: "ap-1", Seq: 1, At: now, Whole: true, Counts: map[string]int64{"db": reported}}, now)
 	return r
 }
 

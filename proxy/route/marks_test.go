@@ -4,6 +4,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/edgeproxy/edgeproxy/proxy/route/internal/hashes"
 )
 
 // failConnects records n failed connects to a backend.
@@ -60,7 +62,7 @@ func decisionsWith(t *testing.T, mark func(*Router)) []string {
 func (r *Router) clientsOf(id string) string {
 	got := 0
 	for i := range uint64(200) {
-		c := r.PickUnbound(webClient, Only{}, nil, noon, mix(i))
+		c := r.PickUnbound(webClient, Only{}, nil, noon, hashes.Mix(i))
 		defer c.Slot.Release(0)
 		if c.Backend.ID == id {
 			got++

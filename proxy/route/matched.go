@@ -7,6 +7,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
+	"github.com/edgeproxy/edgeproxy/proxy/route/internal/hashes"
 )
 
 // A rule of the option match can choose the app of a request (package match). The request then gets that app or the
@@ -79,7 +80,7 @@ func (m matched) ownKey(hash uint64) uint64 {
 }
 
 // divertedKey never returns 0.
-func divertedKey(app string, hash uint64) uint64 { return mix(hash^fingerprint(app)) | 1 }
+func divertedKey(app string, hash uint64) uint64 { return hashes.Mix(hash^hashes.Of(app)) | 1 }
 
 // admitsCookie reports whether the request may follow its affinity cookie to a backend.
 func (m matched) admitsCookie(b *mesh.Backend) bool {

@@ -3,6 +3,7 @@ package route
 import (
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/proxy/route/internal/hashes"
 	"github.com/edgeproxy/edgeproxy/proxy/route/regional"
 )
 
@@ -84,6 +85,6 @@ type selection struct {
 
 // uniform returns the next random number in [0, 1).
 func (s *selection) uniform() float64 {
-	s.random = mix(s.random)
+	s.random = hashes.Mix(s.random)
 	return float64(s.random>>11) / (1 << 53)
 }

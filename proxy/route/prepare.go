@@ -7,6 +7,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // A table is made from the one before. Only the apps that a change touches are prepared again, so the change takes time
@@ -45,7 +46,7 @@ func (t *Table) next(snap *mesh.Snapshot, stale map[string]bool, tuning Tuning, 
 	}
 	next.demands = map[geo.Region]*demand{}
 	for region := range snap.Backends.Regions() {
-		next.demands[region] = t.estimate.demand(AppRegion{"", region})
+		next.demands[region] = t.estimate.demand(reports.AppRegion{App: "", Region: region})
 	}
 	if !snap.SharesServices(t.Snapshot) {
 		next.services = services{hidden: dispatch.NotAtDefault(snap, dispatch.AllApps), elsewhere: dispatch.NotAtDefault(snap, ""), getsHTTP: dispatch.HTTPApps(snap),
@@ -158,5 +159,5 @@ func (t *Table) demandOf(app string, region geo.Region) *demand {
 	if app == "" {
 		return t.demands[region]
 	}
-	return t.estimate.demand(AppRegion{app, region})
+	return t.estimate.demand(reports.AppRegion{App: app, Region: region})
 }

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/proxy/route/internal/hashes"
 )
 
 // slowStart is the time for which a backend that came back gets less than its share.
@@ -101,9 +103,9 @@ func (p *quotaPlan) prepareLocked(o *pickOptions) {
 	for _, i := range p.usable {
 		p.quotas[i].update(&p.targets[i], level, share, retention, now)
 		if quota := &p.quotas[i]; !now.Before(quota.redrawAt) {
-			r := mix(uint64(now.UnixNano()) ^ uint64(i)<<32)
+			r := hashes.Mix(uint64(now.UnixNano()) ^ uint64(i)<<32)
 			quota.jitter.Store(float64(r>>11) / (1 << 53))
-			quota.redrawAt = now.Add(time.Duration(window * (0.5 + float64(mix(r)>>11)/(1<<53)) * 1e9))
+			quota.redrawAt = now.Add(time.Duration(window * (0.5 + float64(hashes.Mix(r)>>11)/(1<<53)) * 1e9))
 		}
 	}
 	p.arrivals.Store(arrivals)

@@ -10,10 +10,8 @@ func TestOnlyReportsBetweenRegularOnesLeaveOutRates(t *testing.T) {
 	sender, receiver := m.routers[0], m.routers[1]
 	sender.Pick(Query{App: "other"}, nil, m.now, 1)
 	m.pick(0, 1, true)
-	for began := m.now; !m.reporters[0].lastRegular.After(began); {
-		m.pass(UrgentEvery)
-	}
-	before := receiver.Reported(m.now)[0].Rate
+	m.tell(0, 1, 2)
+	before := receiver.Reported(m.now)[0].Rate()
 
 	m.pick(0, 8, true) // raises a claim
 	report, due := sender.Report(&m.reporters[0], m.now.Add(time.Millisecond))
@@ -22,10 +20,10 @@ func TestOnlyReportsBetweenRegularOnesLeaveOutRates(t *testing.T) {
 	}
 	report.POP, report.Seq = "0", uint64(report.At.UnixNano())
 	receiver.Learn(report, report.At)
-	if after := receiver.Reported(report.At)[0].Rate; before == 0 || after < before/2 {
+	if after := receiver.Reported(report.At)[0].Rate(); before == 0 || after < before/2 {
 		t.Errorf("the receiver had the rate %v, and now has %v", before, after)
 	}
-	if whole := sender.Whole(&m.reporters[0], report.At); len(whole.Rates) != 2 || whole.isShort() {
+	if whole := sender.Whole(&m.reporters[0], report.At); len(whole.Rates) != 2 || whole.IsShort() {
 		t.Errorf("the whole report is %+v, want both rates", whole)
 	}
 }

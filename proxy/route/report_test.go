@@ -7,6 +7,14 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
+)
+
+// The limits of package reports.
+const (
+	reportEntries    = 8  // counts in a report
+	reportBudget     = 32 // counts in a second
+	smallChangeDelay = 5 * time.Second
 )
 
 // TestUrgent: a change that fills up a backend is reported before the next regular report,
@@ -18,13 +26,13 @@ func TestUrgent(t *testing.T) {
 	}
 	r := newRouter(snapshot("sa", bs...))
 	for i := range 4 {
-		r.Learn(Report{POP: fmt.Sprint("p", i), Incarnation: 1, Seq: 1, At: noon, Counts: map[string]int64{"b00": 10}}, noon)
+		r.Learn(reports.Report{POP: fmt.Sprint("p", i), Incarnation: 1, Seq: 1, At: noon, Counts: map[string]int64{"b00": 10}}, noon)
 	}
 	var rep Reporter
 	if _, due := r.Report(&rep, noon); !due {
 		t.Fatal("the first report is not due")
 	}
-	now := noon.Add(UrgentEvery)
+	now := noon.Add(reports.UrgentEvery)
 	r.load("b00", 3) // of five POPs 15, with room for 60
 	r.load("b01", 9) // of five POPs 45, with room for 100
 	if got, due := r.Report(&rep, now); !due || len(got.Counts) != 1 || got.Counts["b01"] != 9 {
@@ -35,8 +43,8 @@ func TestUrgent(t *testing.T) {
 	}
 	// Everything is urgent at every tick of two seconds.
 	var at []time.Time
-	for i := range int(2 * time.Second / UrgentEvery) {
-		now = now.Add(UrgentEvery)
+	for i := range int(2 * time.Second / reports.UrgentEvery) {
+		now = now.Add(reports.UrgentEvery)
 		for j := range 20 {
 			r.load(fmt.Sprintf("b%02d", j), int64(10*(i+1)))
 		}
@@ -74,7 +82,7 @@ func TestWholeIsFollowedUp(t *testing.T) {
 	if got, due := r.Report(&rep, noon); !due || len(got.Counts) != 1 || got.Counts["a"] != 0 {
 		t.Errorf("%+v, want a at 0", got.Counts)
 	}
-	if got, _ := r.Report(&rep, noon.Add(ReportEvery)); len(got.Counts) != 0 {
+	if got, _ := r.Report(&rep, noon.Add(reports.Every)); len(got.Counts) != 0 {
 		t.Errorf("%+v is told again", got.Counts)
 	}
 }
@@ -103,7 +111,7 @@ func TestReporter(t *testing.T) {
 			t.Errorf("first %v", got.Counts)
 		}
 		maps.Copy(told, got.Counts)
-		now = now.Add(ReportEvery)
+		now = now.Add(reports.Every)
 	}
 	if len(told) != 20 {
 		t.Errorf("after three rounds %d of 20: %v", len(told), told)
@@ -112,7 +120,7 @@ func TestReporter(t *testing.T) {
 	if got, _ := r.Report(&rep, now); len(got.Counts) != 0 {
 		t.Errorf("told at once: %v", got.Counts)
 	}
-	if got, _ := r.Report(&rep, now.Add(reportSmallAfter)); len(got.Counts) != 1 || got.Counts["b01"] != 102 {
+	if got, _ := r.Report(&rep, now.Add(smallChangeDelay)); len(got.Counts) != 1 || got.Counts["b01"] != 102 {
 		t.Errorf("told later: %v", got.Counts)
 	}
 	if got := r.Whole(&Reporter{}, now); !got.Whole || len(got.Counts) != 20 || got.Counts["b01"] != 102 {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // TestReported lists the other POPs whose lease has not ended.
@@ -15,14 +16,14 @@ func TestReported(t *testing.T) {
 		t.Errorf("alone: %+v", got)
 	}
 	rep := peerReport(3, noon, "a", 7)
-	rep.Rates = map[AppRegion]float64{{Region: geo.Region("sa")}: 2, {Region: geo.Region("us")}: 3}
+	rep.Rates = map[reports.AppRegion]float64{{Region: geo.Region("sa")}: 2, {Region: geo.Region("us")}: 3}
 	r.Learn(rep, noon)
-	r.Learn(Report{POP: "eu", Incarnation: 5, Seq: 1, At: noon.Add(time.Second), Counts: map[string]int64{"a": 1, "b": 2}}, noon.Add(time.Second))
-	got := r.Reported(noon.Add(ReportLifetime))
+	r.Learn(reports.Report{POP: "eu", Incarnation: 5, Seq: 1, At: noon.Add(time.Second), Counts: map[string]int64{"a": 1, "b": 2}}, noon.Add(time.Second))
+	got := r.Reported(noon.Add(reports.Lifetime))
 	if len(got) != 2 || got[0].POP != "eu" || got[1].POP != "us" {
 		t.Fatalf("%+v, want eu and us", got)
 	}
-	if us := got[1]; us.Incarnation != 1 || us.Seq != 3 || !us.At.Equal(noon) || us.Counts["a"] != 7 || us.Rate != 5 {
+	if us := got[1]; us.Incarnation != 1 || us.Seq != 3 || !us.At.Equal(noon) || us.Counts["a"] != 7 || us.Rate() != 5 {
 		t.Errorf("us: %+v", us)
 	}
 	if n := got[0].Connections(); n != 3 {
@@ -32,7 +33,7 @@ func TestReported(t *testing.T) {
 	if r.all("a") != 8 {
 		t.Errorf("%d connections, want 8", r.all("a"))
 	}
-	if got := r.Reported(noon.Add(ReportLifetime + time.Millisecond)); len(got) != 1 || got[0].POP != "eu" {
+	if got := r.Reported(noon.Add(reports.Lifetime + time.Millisecond)); len(got) != 1 || got[0].POP != "eu" {
 		t.Errorf("after the lease of us: %+v", got)
 	}
 	if r.all("a") != 1 {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 func TestCookieCountsOnlyForBackendsThatGetNewClients(t *testing.T) {
@@ -48,7 +49,7 @@ func TestFreeStreamsOfAnotherPOPAreLoadButTakeNoSlot(t *testing.T) {
 			t.Fatalf("pick %d is %+v, want %s", i, c.Backend, want)
 		}
 	}
-	self.Reported(noon.Add(ReportLifetime + time.Second))
+	self.Reported(noon.Add(reports.Lifetime + time.Second))
 	if _, all := self.Streams("a"); !all.IsZero() {
 		t.Errorf("a silent POP still has the streams %+v", all)
 	}

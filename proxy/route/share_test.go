@@ -6,6 +6,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route/internal/hashes"
 )
 
 // TestShares: connections that stay spread in proportion to soft_limit times weight.
@@ -61,7 +62,7 @@ func spread(r *Router, q Query, n int) map[string]int {
 	seen := map[string]int{}
 	random := uint64(42)
 	for range n {
-		random = mix(random)
+		random = hashes.Mix(random)
 		c := r.Pick(q, nil, noon, random)
 		seen[c.Backend.ID]++
 		c.Slot.Release(0)

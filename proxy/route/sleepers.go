@@ -8,6 +8,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/loops"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/wake"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // A client that finds no room waits if its app has a sleeping backend. Reports carry the number of such clients to
@@ -115,7 +116,6 @@ func (r *Router) Usage(id string) (wake.Usage, bool) {
 func (r *Router) WakeOlder(ids []string, now time.Time) {
 	if snap, differs := r.Snapshot().WithAwake(ids); differs {
 		r.Update(snap, now)
-		r.Retire(now) // gives them shares of their hard limits
 	}
 }
 
@@ -131,7 +131,7 @@ type Waiters struct {
 }
 
 // Waiters returns the counts of the clients that wait for sleeping backends.
-func (r *reports) Waiters() *Waiters { return r.estimate.waiters }
+func (r *reporting) Waiters() *Waiters { return r.estimate.waiters }
 
 // Add counts clients of this POP until Remove.
 func (w *Waiters) Add(d wake.Demand) {
@@ -174,15 +174,15 @@ func (w *Waiters) Arrivals() <-chan struct{} { return w.arrivals }
 func (w *Waiters) isActive() bool { return w.waiting.Load() > 0 || w.reported.Load() > 0 }
 
 // noteDemands puts this POP's demands into the next report. That is urgent if they have grown or ended.
-func (r *reports) noteDemands() (isUrgent bool) {
+func (r *reporting) noteDemands() (isUrgent bool) {
 	w := r.Waiters()
 	if !w.isActive() {
 		return false
 	}
 	demands := w.Own()
-	var notes []Note
+	var notes []reports.Note
 	for _, d := range demands[:min(len(demands), maxDemandNotes)] {
-		notes = append(notes, Note{d.App, d.Text()})
+		notes = append(notes, reports.Note{App: d.App, Text: d.Text()})
 	}
 	r.SetNotes(demandTopic, notes)
 	clients := wake.CountClients(demands)
@@ -191,17 +191,17 @@ func (r *reports) noteDemands() (isUrgent bool) {
 
 // ReportSleepers replaces the states in this POP's reports, and sends a change at once. lacksRows asks the other POPs
 // for all their states.
-func (r *reports) ReportSleepers(states []wake.State, lacksRows bool) {
-	var notes, request []Note
+func (r *reporting) ReportSleepers(states []wake.State, lacksRows bool) {
+	var notes, request []reports.Note
 	for _, s := range states {
-		if len(s.ID) <= maxNoteApp {
-			notes = append(notes, Note{s.ID, s.Text()})
+		if len(s.ID) <= reports.MaxNoteApp {
+			notes = append(notes, reports.Note{App: s.ID, Text: s.Text()})
 		}
 	}
 	if lacksRows {
-		request = []Note{{}}
+		request = []reports.Note{{}}
 	}
-	if before := r.notes.get(); slices.Equal(before[stateTopic], notes) && slices.Equal(before[lacksRowsTopic], request) {
+	if before := r.notes.Get(); slices.Equal(before[stateTopic], notes) && slices.Equal(before[lacksRowsTopic], request) {
 		return
 	}
 	r.SetNotes(stateTopic, notes)
@@ -215,14 +215,11 @@ func (e *estimate) PeerSleepers(now time.Time) (peers wake.Peers) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.expirePeersLocked(now)
-	peers.Heard = make(map[string]bool, len(e.peers))
-	for name, p := range e.peers {
-		if p.expired {
-			continue
-		}
-		peers.Heard[name], peers.LacksRows = true, peers.LacksRows || p.notes[lacksRowsTopic] != nil
-		for _, n := range p.notes[stateTopic] {
-			if s, isValid := wake.ParseState(name, n.App, n.Text); isValid {
+	peers.Heard = map[string]bool{}
+	for p := range e.peers.Current() {
+		peers.Heard[p.Name], peers.LacksRows = true, peers.LacksRows || p.Notes[lacksRowsTopic] != nil
+		for _, n := range p.Notes[stateTopic] {
+			if s, isValid := wake.ParseState(p.Name, n.App, n.Text); isValid {
 				peers.States = append(peers.States, s)
 			}
 		}

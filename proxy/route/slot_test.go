@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route/internal/hashes"
 )
 
 // TestHardLimitIsExact under concurrency: never one above, and as long as all
@@ -22,7 +23,7 @@ func TestHardLimitIsExact(t *testing.T) {
 		wg.Go(func() {
 			random := uint64(g)
 			for range 8_000 {
-				random = mix(random)
+				random = hashes.Mix(random)
 				c := r.Pick(from("BR"), nil, noon, random)
 				if c.Backend == nil {
 					continue
@@ -48,7 +49,7 @@ func TestHardLimitIsExact(t *testing.T) {
 		wg.Go(func() {
 			random := uint64(g) << 32
 			for range 100 {
-				random = mix(random)
+				random = hashes.Mix(random)
 				if r.Pick(from("BR"), nil, noon, random).Backend != nil {
 					got.Add(1)
 				}
@@ -142,7 +143,7 @@ func TestNoPlaceIsLost(t *testing.T) {
 			random := uint64(g)
 			var held []Choice
 			for range 5000 {
-				random = mix(random)
+				random = hashes.Mix(random)
 				if len(held) > 3 || random%3 == 0 && len(held) > 0 {
 					count[held[0].Backend.ID].Add(-1)
 					held[0].Slot.Release(0)

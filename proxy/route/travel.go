@@ -74,7 +74,7 @@ func (s *selection) weighTravel(full []Target, trip time.Duration) {
 	if trip < 0 { // the client's region was farther from this POP than the next one is
 		s.travel.cost = 0
 	}
-	if trip <= 0 || s.client.cannotQueue || s.purpose == toRank || s.sharers.peers.Load() == 0 {
+	if trip <= 0 || s.client.cannotQueue || s.purpose == toRank || s.shares.Peers() == 0 {
 		return
 	}
 	var near *Target

@@ -7,6 +7,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 const (
@@ -39,8 +40,8 @@ func newFullRegion(request time.Duration) *sharingMesh {
 // reportLoad makes the first POP hear that each POP of eu has this load.
 func (m *sharingMesh) reportLoad(percent string) {
 	for _, pop := range []string{"1", "2"} {
-		notes := Notes{claimTopic: claimNotes(map[string]int64{"": dividesMark}), loadTopic: {{"myapp", "eu " + percent}}}
-		m.routers[0].Learn(Report{POP: pop, Seq: uint64(m.now.UnixNano()) + 1, At: m.now, Notes: notes}, m.now)
+		notes := reports.Notes{"claim": {dividing}, loadTopic: {{App: "myapp", Text: "eu " + percent}}}
+		m.routers[0].Learn(reports.Report{POP: pop, Seq: uint64(m.now.UnixNano()) + 1, At: m.now, Notes: notes}, m.now)
 	}
 }
 
@@ -70,7 +71,7 @@ func TestWhenARequestLeavesItsFullRegion(t *testing.T) {
 		"beside a busy region":    {shortRequest, beside("40"), hasWaited, "queues"},
 		"a job beside it":         {time.Second, beside("100"), hasWaited, "far"},
 		"with an invalid load":    {shortRequest, beside("-90"), hasWaited, "far"},
-		"after the reports of eu": {shortRequest, func(m *sharingMesh) { m.reportLoad("50"); m.now = m.now.Add(silentAfter) }, hasWaited, "far"},
+		"after the reports of eu": {shortRequest, func(m *sharingMesh) { m.reportLoad("50"); m.now = m.now.Add(reports.SilentAfter) }, hasWaited, "far"},
 		"if its backend frees no slot": {shortRequest, func(m *sharingMesh) {
 			for range 3 {
 				m.reportLoad("50")
@@ -118,7 +119,7 @@ func TestWhenARequestLeavesItsFullRegion(t *testing.T) {
 func TestPOPReportsItsLoadOnlyWhileItHasOne(t *testing.T) {
 	m := newFullRegion(shortRequest)
 	m.pass(10 * time.Second)
-	if load := m.routers[1].peers["0"].loads[AppRegion{"myapp", "sa"}]; load < 95 || load > 100 {
+	if load := m.routers[1].peerLoads["0"][reports.AppRegion{App: "myapp", Region: "sa"}]; load < 95 || load > 100 {
 		t.Errorf("with all slots in use, the load is %d %%", load)
 	}
 	m.closeAll(0)
@@ -145,7 +146,7 @@ func TestRegionWithRoomIsNotBusy(t *testing.T) {
 			m.routers[0].Waitlist().Add(longQueue{}, "myapp")
 		}
 		m.pass(10 * time.Second)
-		if load := m.routers[1].peers["0"].loads[AppRegion{"myapp", "sa"}]; load >= busyLoad || len(m.open[0]) != c.held {
+		if load := m.routers[1].peerLoads["0"][reports.AppRegion{App: "myapp", Region: "sa"}]; load >= busyLoad || len(m.open[0]) != c.held {
 			t.Errorf("%s: the load is %d %% with %d requests", name, load, len(m.open[0]))
 		}
 	}

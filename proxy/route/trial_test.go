@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route/internal/hashes"
 )
 
 // A backend that hangs up gets a few connections as trials. These follow the same rules as any other.
@@ -30,7 +31,7 @@ func TestTrialsFollowTheRules(t *testing.T) {
 		}
 		got := 0
 		for i := range uint64(200) {
-			if f.Pick(from("BR"), tried, f.now, mix(i)).Backend.ID == "a" {
+			if f.Pick(from("BR"), tried, f.now, hashes.Mix(i)).Backend.ID == "a" {
 				got++
 			}
 		}

@@ -3,13 +3,15 @@ package route
 import (
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // serveQueues keeps requests of the given length waiting at the busy POPs. It returns the longest time for which one
 // of them got no place, and the number of requests that each has begun.
 func (m *sharingMesh) serveQueues(t *testing.T, limit int64, length time.Duration, busy ...int) (longest time.Duration, served [3]int) {
 	ends, last := map[time.Time][]Choice{}, [3]time.Time{m.now, m.now, m.now}
-	for end := m.now.Add(20 * time.Second); m.now.Before(end); m.pass(UrgentEvery) {
+	for end := m.now.Add(20 * time.Second); m.now.Before(end); m.pass(reports.UrgentEvery) {
 		for _, c := range ends[m.now] {
 			c.Slot.Release(length)
 		}
@@ -58,9 +60,9 @@ func TestPlaceIsWantedWhileAnotherPOPWaits(t *testing.T) {
 	m := newSharingMesh(backend("web", "sa", hard(1)))
 	m.burst([3]int{1, 0, 0})
 	for _, waiting := range []int{0, 1, 0} {
-		for range 3 * time.Second / UrgentEvery {
+		for range 3 * time.Second / reports.UrgentEvery {
 			m.pick(1, waiting, true)
-			m.pass(UrgentEvery)
+			m.pass(reports.UrgentEvery)
 		}
 		if got := m.routers[0].IsWanted(m.open[0][0], m.now); got != (waiting > 0) {
 			t.Errorf("wanted: %v while %d wait", got, waiting)

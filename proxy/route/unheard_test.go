@@ -4,13 +4,13 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // upgradeFirst replaces the router of the first POP by that of a successor.
 func (m *sharingMesh) upgradeFirst() *Router {
-	m.routers[0], m.reporters[0] = newRouter(m.routers[0].Snapshot()), Reporter{}
-	m.reporters[0].Divides.Store(true)
-	m.routers[0].Waitlist().Unheard.Await([]string{"1", "2"}, m.now)
+	m.restart(0)
+	m.routers[0].Unheard().Await([]string{"1", "2"}, m.now)
 	return m.routers[0]
 }
 
@@ -25,7 +25,7 @@ func TestSuccessorTakesNoSlotBeforeAllPeersHaveReported(t *testing.T) {
 		if waiting := m.pick(0, 10, true); waiting != 10 {
 			t.Fatalf("%d of 10 clients wait, while the POP with 8 slots has not reported", waiting)
 		}
-		m.pass(UrgentEvery)
+		m.pass(reports.UrgentEvery)
 	}
 	m.cutOff[2] = false
 	whole := m.routers[2].Whole(&m.reporters[2], m.now)
@@ -49,8 +49,8 @@ func TestEndOfASuccessorsWait(t *testing.T) {
 	} {
 		m := newSharingMesh(limitedDB(10))
 		m.cutOff = c.cutOff
-		m.upgradeFirst().Waitlist().Unheard.SetFailed(c.failed)
-		if id, waited := m.connect(nthClient(1)); id != "db" || (waited >= silentAfter) != c.isLong {
+		m.upgradeFirst().Unheard().SetFailed(c.failed)
+		if id, waited := m.connect(nthClient(1)); id != "db" || (waited >= reports.SilentAfter) != c.isLong {
 			t.Errorf("%s: the client got %q after %v", name, id, waited)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // pollingQueue stands for a queue whose requests the test picks for.
@@ -37,16 +38,16 @@ func TestReserveGoesToAWaitingClient(t *testing.T) {
 			}
 			m.burst([3]int{0, 4, 0})
 			pick(1, c.holderHasTCP)
-			m.pass(UrgentEvery)
+			m.pass(reports.UrgentEvery)
 			m.closeAll(1)
 			if !c.waiterHasTCP {
 				m.routers[0].Waitlist().Add(pollingQueue{}, "myapp")
 			}
-			for range ReportEvery / UrgentEvery {
+			for range reports.Every / reports.UrgentEvery {
 				for range 4 - m.routers[0].own("web") {
 					pick(0, c.waiterHasTCP)
 				}
-				m.pass(UrgentEvery)
+				m.pass(reports.UrgentEvery)
 			}
 			if got := m.routers[0].own("web"); got != int64(c.want) {
 				t.Errorf("the waiting POP has %d of 4 idle slots, want %d", got, c.want)
@@ -60,9 +61,9 @@ func TestWhenAnIdleBackendIsReportedAsBusy(t *testing.T) {
 		backends, otherApps int
 		from, to            time.Duration
 	}{
-		"at the next tick":            {2, 0, 0, UrgentEvery},
-		"also with many apps":         {2, 60, 0, UrgentEvery},
-		"late, if there is no choice": {1, 0, time.Second, reportSmallAfter + ReportEvery},
+		"at the next tick":            {2, 0, 0, reports.UrgentEvery},
+		"also with many apps":         {2, 60, 0, reports.UrgentEvery},
+		"late, if there is no choice": {1, 0, time.Second, smallChangeDelay + reports.Every},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var backends []mesh.Backend
@@ -76,12 +77,12 @@ func TestWhenAnIdleBackendIsReportedAsBusy(t *testing.T) {
 			for i := range c.otherApps {
 				m.routers[0].Pick(Query{App: fmt.Sprint(i)}, nil, m.now, 1).Slot.Release(0)
 			}
-			m.reporters[0].sent["b0"] = sentCount{at: m.now}
+			m.reporters[0].sender.SetCount("b0", 0, m.now)
 			m.tell(0, 1, 2)
 			began := m.now
 			m.routers[0].load("b0", 1)
-			for m.routers[1].Slots.Get("b0").Stats().Others == 0 && m.now.Sub(began) < ReportLifetime {
-				m.pass(UrgentEvery)
+			for m.routers[1].Slots.Get("b0").Stats().Others == 0 && m.now.Sub(began) < reports.Lifetime {
+				m.pass(reports.UrgentEvery)
 			}
 			if took := m.now.Sub(began); took < c.from || took > c.to {
 				t.Errorf("a peer knew after %v, want %v to %v", took, c.from, c.to)

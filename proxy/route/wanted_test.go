@@ -6,7 +6,7 @@ func TestPlaceIsWantedWhileItsBackendAnswersNothing(t *testing.T) {
 	for pop := range 2 {
 		m := newSharingMesh(backend("web", "sa"))
 		m.burst([3]int{1, 1, 0})
-		m.pass(2 * reportSmallAfter)
+		m.pass(2 * smallChangeDelay)
 		expect := func(when string, want bool) {
 			if got := m.routers[0].IsWanted(m.open[0][0], m.now); got != want {
 				t.Errorf("request at POP %d, %s: wanted is %v", pop, when, got)

@@ -14,6 +14,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 	"github.com/rs/zerolog"
 )
 
@@ -177,7 +178,7 @@ func loopReason(client netip.Addr) string {
 
 // LogLoops logs each backend that becomes a possible loop, until ctx ends.
 func LogLoops(ctx context.Context, router *route.Router, log zerolog.Logger) {
-	every := loops.NewTicker(route.ReportEvery)
+	every := loops.NewTicker(reports.Every)
 	defer every.Stop()
 	for {
 		select {

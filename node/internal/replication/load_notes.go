@@ -7,7 +7,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/gossip"
-	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // A load message has no field for notes. So a note travels as the rate 0 of a region that cannot exist: noteMark, the
@@ -15,7 +15,7 @@ import (
 const noteMark = "\x00"
 
 // encodeRates returns the rates and the notes of a report. They are sorted, so that equal reports give equal messages.
-func encodeRates(report route.Report) []gossip.LoadRate {
+func encodeRates(report reports.Report) []gossip.LoadRate {
 	count := len(report.Rates)
 	for _, notes := range report.Notes {
 		count += len(notes)
@@ -36,13 +36,13 @@ func encodeRates(report route.Report) []gossip.LoadRate {
 }
 
 // decodeRates is the reverse of encodeRates.
-func decodeRates(all []gossip.LoadRate) (map[route.AppRegion]float64, route.Notes) {
-	rates, notes := map[route.AppRegion]float64{}, route.Notes{}
+func decodeRates(all []gossip.LoadRate) (map[reports.AppRegion]float64, reports.Notes) {
+	rates, notes := map[reports.AppRegion]float64{}, reports.Notes{}
 	for _, r := range all {
 		if note, isNote := strings.CutPrefix(r.Region, noteMark); !isNote {
-			rates[route.AppRegion{App: r.App, Region: geo.Region(r.Region)}] = r.Rate
+			rates[reports.AppRegion{App: r.App, Region: geo.Region(r.Region)}] = r.Rate
 		} else if topic, text, isValid := strings.Cut(note, " "); isValid {
-			notes[topic] = append(notes[topic], route.Note{App: r.App, Text: text})
+			notes[topic] = append(notes[topic], reports.Note{App: r.App, Text: text})
 		}
 	}
 	return rates, notes

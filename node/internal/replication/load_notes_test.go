@@ -9,6 +9,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/health/monitor"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 	"github.com/rs/zerolog"
 )
 
@@ -28,12 +29,12 @@ var releasedRates = []gossip.LoadRate{
 }
 
 func setNotes(r *route.Router) {
-	r.SetNotes("ticket", []route.Note{{App: "db", Text: "2 1"}})
-	r.SetNotes("claim", []route.Note{{App: "db", Text: "7"}, {Text: "1"}})
-	r.SetNotes("stall", []route.Note{{App: "db"}, {App: "db"}})
-	r.SetNotes("warn", []route.Note{{App: "000", Text: strings.Repeat("w", 300)}})
-	r.SetNotes("fail", []route.Note{{App: strings.Repeat("x", 300), Text: "1 9"}})
-	r.SetNotes("new", []route.Note{{Text: "withdrawn"}})
+	r.SetNotes("ticket", []reports.Note{{App: "db", Text: "2 1"}})
+	r.SetNotes("claim", []reports.Note{{App: "db", Text: "7"}, {Text: "1"}})
+	r.SetNotes("stall", []reports.Note{{App: "db"}, {App: "db"}})
+	r.SetNotes("warn", []reports.Note{{App: "000", Text: strings.Repeat("w", 300)}})
+	r.SetNotes("fail", []reports.Note{{App: strings.Repeat("x", 300), Text: "1 9"}})
+	r.SetNotes("new", []reports.Note{{Text: "withdrawn"}})
 	r.SetNotes("new", nil)
 }
 
@@ -50,17 +51,17 @@ func TestNotesAreReadApartFromRates(t *testing.T) {
 	others := []gossip.LoadRate{{App: "db", Region: "eu", Rate: 3}, {App: "db", Region: "claim 9"}, {Region: "\x00"}}
 	l.Receive("us", gossip.Load{Life: 1, Seq: 1, Rates: slices.Concat(releasedRates, others)})
 	got := l.router.Reported(time.Now())[0]
-	for topic, want := range map[string][]route.Note{
+	for topic, want := range map[string][]reports.Note{
 		"claim": {{Text: "1"}, {App: "db", Text: "7"}}, "stall": {{App: "db"}}, "ticket": {{App: "db", Text: "2 1"}}, "new": nil,
 	} {
-		notes := got.Notes(topic)
-		slices.SortFunc(notes, func(a, b route.Note) int { return strings.Compare(a.App, b.App) })
+		notes := slices.Clone(got.Notes[topic])
+		slices.SortFunc(notes, func(a, b reports.Note) int { return strings.Compare(a.App, b.App) })
 		if !slices.Equal(notes, want) {
 			t.Errorf("%s: got %q, want %q", topic, notes, want)
 		}
 	}
-	if got.Rate != 3 {
-		t.Errorf("the rate is %v, want 3", got.Rate)
+	if got.Rate() != 3 {
+		t.Errorf("the rate is %v, want 3", got.Rate())
 	}
 }
 
@@ -71,7 +72,7 @@ func BenchmarkReport(b *testing.B) {
 	sender.reporter.Divides.Store(true)
 	b.ReportAllocs()
 	for seq := uint64(1); b.Loop(); seq++ {
-		now = now.Add(route.ReportEvery)
+		now = now.Add(reports.Every)
 		report, _ := sender.router.Report(&sender.reporter, now)
 		m := sender.message(report)
 		m.Seq = seq

@@ -12,7 +12,7 @@ import (
 func (r *Replication) AwaitCounts(isSuccessor bool) {
 	r.load.followSize(r)
 	if isSuccessor && r.isFullMesh() && !r.cfg.Settings.StrictLimits {
-		r.db.Router.Waitlist().Unheard.Await(r.Peers(), time.Now())
+		r.db.Router.Unheard().Await(r.Peers(), time.Now())
 	}
 }
 

@@ -7,14 +7,14 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/gossip"
-	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // publishLoad implements loadPeers.
 func (r *Replication) publishLoad(l gossip.Load) { r.streams.PublishLoad(l) }
 
 // Reported returns the connection counts of every POP, this one first.
-func (r *Replication) Reported(now time.Time) []route.Reported {
+func (r *Replication) Reported(now time.Time) []reports.Report {
 	return r.load.Reported(now, r.streams.LoadSeq())
 }
 
@@ -30,12 +30,9 @@ func (r *Replication) Telemetry(now time.Time) sqlite.Telemetry {
 
 // Reported returns the connection counts of every POP, this one first. seq is the number of its last
 // report.
-func (l *Load) Reported(now time.Time, seq uint64) []route.Reported {
-	own := route.Reported{POP: l.node, Incarnation: l.incarnation, Seq: seq, At: now, Counts: l.router.Slots.Connections()}
-	for _, rate := range l.router.Rates(now) {
-		own.Rate += rate
-	}
-	return append([]route.Reported{own}, l.router.Reported(now)...)
+func (l *Load) Reported(now time.Time, seq uint64) []reports.Report {
+	own := reports.Report{POP: l.node, Incarnation: l.incarnation, Seq: seq, At: now, Counts: l.router.Slots.Connections(), Rates: l.router.Rates(now)}
+	return append([]reports.Report{own}, l.router.Reported(now)...)
 }
 
 // Telemetry returns the content of the telemetry tables. seq is the number of this POP's last report,

@@ -12,7 +12,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/gossip/questions"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/wake"
-	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // The asking POP has two connections to the backend in these tests, as each testPOP has.
@@ -63,9 +63,9 @@ func TestInvalidDemandsAreIgnoredAndStopNoBackendInUse(t *testing.T) {
 		"no number":                {[]string{"many  ", "\x00\xff  "}, false},
 		"unknown region and ID":    {[]string{"1 nowhere ", "1  no such backend"}, false},
 	} {
-		report := route.Report{POP: "us", Seq: 1, Notes: route.Notes{}}
+		report := reports.Report{POP: "us", Seq: 1, Notes: reports.Notes{}}
 		for _, text := range c.texts {
-			report.Notes["wake"] = append(report.Notes["wake"], route.Note{App: "app", Text: text})
+			report.Notes["wake"] = append(report.Notes["wake"], reports.Note{App: "app", Text: text})
 		}
 		for question, state := range map[wake.Question]string{wake.MaySleep: "", wake.MayStop: mesh.Asleep, wake.MustStart: mesh.Asleep} {
 			synctest.Test(t, func(t *testing.T) {

@@ -20,11 +20,12 @@ import (
 // upgrade. They count as connections of this POP: for its own routing, and in what it reports to
 // other POPs.
 //
-//	stop := upgrade.AnnounceDraining(conn, connections) // in an older process, until the next one serves
-//	upgrade.ReportDraining(conn, connections)           // from then on, until it has no connections
+//	reporter := upgrade.AnnounceDraining(conn, router, connections) // in an older process, until the next one serves
+//	reporter.Drain(onEnd)                                           // from then on, until it has no connections
 //
 //	var p upgrade.DrainingProcesses // in every newer process
 //	err := p.Start(sockets, &router.Slots, bindings)
+//	p.GrantPermits(ctx)
 //	n := p.Active()
 //	sockets, err = p.Sockets() // for the next process
 //	p.StopReading()            // before that one starts to read
@@ -32,7 +33,8 @@ import (
 //
 // Each older process sends all its counts a few times a second to a datagram socket. It is passed on
 // from process to process, so that after several upgrades the newest one has a socket for each of
-// those that still drain. The answers name the connections that must end (see Lost).
+// those that still drain. The answers name the connections that
+// must end (see Lost), and give the older process slots for its waiting clients (see draining_permits.go).
 
 const (
 	firstReportTimeout = 2 * time.Second // its last report may have gone to the process before this one
@@ -49,6 +51,7 @@ type DrainingProcesses struct {
 	mu      sync.Mutex
 	slots   *route.Slots // set by Start
 	lost    Lost
+	grants  bool // see GrantPermits
 	conns   map[net.Conn]*process
 	readers sync.WaitGroup
 }
@@ -60,6 +63,15 @@ type process struct {
 	admits  bool                     // see message.Admits; also true until its first report, because its counts are unknown
 	demands []wake.Demand            // as added to the router
 	memory  atomic.Int64
+
+	grantedIn   uint64        // permits.Ask.Seq of the last answer with permits
+	counted     chan struct{} // closed when its counts rise only by permits, or it has sent some and does not ask
+	markCounted func()
+}
+
+func newProcess() *process {
+	counted := make(chan struct{})
+	return &process{admits: true, counted: counted, markCounted: sync.OnceFunc(func() { close(counted) })}
 }
 
 // Start reads the reports from these sockets until Close, and adds the connections to slots. It
@@ -74,7 +86,7 @@ func (p *DrainingProcesses) Start(sockets []*os.File, slots *route.Slots, bindin
 		if err != nil {
 			return err
 		}
-		older := &process{admits: true}
+		older := newProcess()
 		p.conns[conn] = older
 		slots.SetOlderAdmits(true)
 		p.readers.Go(func() { p.read(conn, older) })
@@ -84,6 +96,7 @@ func (p *DrainingProcesses) Start(sockets []*os.File, slots *route.Slots, bindin
 
 // read applies the reports of one older process until it has ended or the socket is closed.
 func (p *DrainingProcesses) read(conn net.Conn, older *process) {
+	defer older.markCounted()
 	buf := make([]byte, 64<<10)
 	lastReport := time.Now()
 	for timeout := firstReportTimeout; ; timeout = reportTimeout {
@@ -93,7 +106,7 @@ func (p *DrainingProcesses) read(conn net.Conn, older *process) {
 		switch {
 		case err == nil && json.Unmarshal(buf[:n], &m) == nil:
 			lastReport = time.Now()
-			p.merge(older, m)
+			p.merge(conn, older, m)
 			p.answer(conn, m)
 			p.renew(m.Clients, lastReport)
 			if m.Demands != nil {
@@ -122,7 +135,7 @@ func (p *DrainingProcesses) read(conn net.Conn, older *process) {
 }
 
 // merge adds one message to the list, and applies the list if it is complete.
-func (p *DrainingProcesses) merge(older *process, m message) {
+func (p *DrainingProcesses) merge(conn net.Conn, older *process, m message) {
 	if m.First {
 		older.partial = map[string]DrainingCount{}
 	}
@@ -134,7 +147,7 @@ func (p *DrainingProcesses) merge(older *process, m message) {
 	}
 	if m.Last {
 		older.memory.Store(m.Memory)
-		p.setCounts(older, older.partial, m.Admits)
+		p.applyList(conn, older, older.partial, m)
 		older.partial = nil
 	}
 }

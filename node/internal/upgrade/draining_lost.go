@@ -68,7 +68,7 @@ func sendAnswer(conn net.Conn, answer Lost) {
 	_, _ = conn.Write(body)
 }
 
-// ReadLost calls end for each answer to ReportDraining on conn, until conn is closed.
+// ReadLost calls end for each answer to a DrainingReporter on conn, until conn is closed.
 func ReadLost(conn net.Conn, end func(Lost)) {
 	buf := make([]byte, 128<<10)
 	for {

@@ -26,10 +26,11 @@ type Handover struct {
 	Reports net.Conn  // the successor reads this process's connection counts from the other end
 	KeysAt  time.Time // the file of WriteKeys has the bindings up to this time
 
-	sockets   []handover.Socket
-	successor *handover.Successor // nil until it has started
-	command   func() *exec.Cmd
-	log       zerolog.Logger
+	sockets     []handover.Socket
+	peerReports *os.File            // among the sockets; nil if it could not be created
+	successor   *handover.Successor // nil until it has started
+	command     func() *exec.Cmd
+	log         zerolog.Logger
 }
 
 // Add adds sockets or files with this name. The handover closes them.

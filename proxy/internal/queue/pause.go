@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
-	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // Each pick of a request also picks for those before it. So the requests of a long queue pause for longer, by a random
@@ -61,7 +61,7 @@ func Wait(ctx context.Context, step search.Step, rights Rights) bool {
 		_ = rights.Wait(limited, step.Choice.Lacks, step.Choice.Urgent) // the next pick shows the result
 		return ctx.Err() == nil
 	} else if step.Action == search.WaitForPlace {
-		pause = min(pause, route.UrgentEvery)
+		pause = min(pause, reports.UrgentEvery)
 	}
 	select {
 	case <-ctx.Done():

@@ -18,6 +18,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/internal/queue"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // pool describes a mesh in front of sleeping workers, and its visitors.
@@ -154,7 +155,7 @@ func (p pool) start(t *testing.T, result *poolResult) *poolMesh {
 	t.Cleanup(m.tasks.Wait)
 	for i := 0; i < p.pops && p.pops > 1; i++ {
 		m.tasks.Go(func() { m.report(t.Context(), i) })
-		time.Sleep(rand.N(route.ReportEvery))
+		time.Sleep(rand.N(reports.Every))
 	}
 	time.Sleep(time.Second)
 	if p.isRegional {
@@ -181,7 +182,7 @@ func (m *poolMesh) report(ctx context.Context, self int) {
 		}
 		router.Waitlist().Serve()
 		select {
-		case <-time.After(route.UrgentEvery + rand.N(time.Millisecond)):
+		case <-time.After(reports.UrgentEvery + rand.N(time.Millisecond)):
 		case <-router.Waitlist().Nudges():
 			time.Sleep(time.Until(router.Waitlist().Earliest()))
 		}
@@ -189,7 +190,7 @@ func (m *poolMesh) report(ctx context.Context, self int) {
 }
 
 // send delivers a report to each peer, after the one before it. arrivals has the time of that one for each POP.
-func (m *poolMesh) send(self int, report route.Report, arrivals []time.Time) {
+func (m *poolMesh) send(self int, report reports.Report, arrivals []time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.result.reports++

@@ -12,6 +12,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/internal/queue"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // pop has the backends a and b of the app web, and c of the app next. Each has one place, and a and b are full.
@@ -148,12 +149,12 @@ func TestJobThatIsLeftAloneSoonFindsAPlace(t *testing.T) {
 func TestWaitingJobsAreNoNewDemand(t *testing.T) {
 	withPOP(t, func(t *testing.T, p *pop) {
 		p.queueJobs(t.Context(), 20)
-		var rates map[route.AppRegion]float64
+		var rates map[reports.AppRegion]float64
 		for range 50 {
-			time.Sleep(route.ReportEvery)
+			time.Sleep(reports.Every)
 			rates = p.router.Rates(time.Now())
 		}
-		if rate := rates[route.AppRegion{App: "web", Region: "eu"}]; rate > 1 {
+		if rate := rates[reports.AppRegion{App: "web", Region: "eu"}]; rate > 1 {
 			t.Errorf("%.0f new clients a second", rate)
 		}
 	})

@@ -8,6 +8,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // routerWithPOP returns the router of eu-1, with backends b0, b1 and so on. They have a hard limit of 2, and belong to pop.
@@ -67,7 +68,7 @@ func TestOldCountsRefuseNoClientIfThePOPKnowsBetter(t *testing.T) {
 		{"a request", "us-1", search.Request, false},
 	} {
 		router := routerWithPOP(c.pop, 1)
-		router.Learn(route.Report{POP: "ap-1", Seq: 1, At: start, Whole: true, Counts: map[string]int64{"b0": 20}}, start)
+		router.Learn(reports.Report{POP: "ap-1", Seq: 1, At: start, Whole: true, Counts: map[string]int64{"b0": 20}}, start)
 		if got := firstStep(router, c.kind).Action == search.Connect; got != c.want {
 			t.Errorf("%s: connects: %v, want %v", c.name, got, c.want)
 		}

@@ -4,7 +4,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
-	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // A POP names its outliers in its load report.
@@ -17,9 +17,9 @@ const (
 
 // publish names the latest outliers, which the peers are least likely to know.
 func (t *Tracker) publish(all []*Ejection) {
-	var notes []route.Note
+	var notes []reports.Note
 	for _, e := range all[max(0, len(all)-maxNotes):] {
-		notes = append(notes, route.Note{App: e.Backend.App, Text: e.Backend.ID})
+		notes = append(notes, reports.Note{App: e.Backend.App, Text: e.Backend.ID})
 	}
 	t.router.SetNotes(noteTopic, notes)
 }

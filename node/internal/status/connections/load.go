@@ -12,6 +12,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/replication"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/failures"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // Loads adds up the connections that the POPs report.
@@ -30,7 +31,7 @@ func (l *Loads) POPs() []api.POPLoad {
 }
 
 // read returns the load of each POP, and the counts of those that report.
-func (l *Loads) read(now time.Time) (all []api.POPLoad, reported []route.Reported) {
+func (l *Loads) read(now time.Time) (all []api.POPLoad, reported []reports.Report) {
 	members := []api.Member{{Name: l.Self.Node, Region: string(l.Self.Region), Status: membership.StatusAlive, RTT: new(float64)}}
 	if m := l.Mesh.Replication(); m != nil {
 		members, reported = m.Members(), m.Reported(now)
@@ -66,7 +67,7 @@ func (l *Loads) With(backends []api.Backend) api.Load {
 
 // popLoads returns first the POPs that report, in their order, and then the members that do
 // not.
-func popLoads(reported []route.Reported, members []api.Member, now time.Time) []api.POPLoad {
+func popLoads(reported []reports.Report, members []api.Member, now time.Time) []api.POPLoad {
 	var all []api.POPLoad
 	byName := map[string]api.Member{}
 	for _, m := range members {
@@ -76,7 +77,7 @@ func popLoads(reported []route.Reported, members []api.Member, now time.Time) []
 		m := byName[r.POP]
 		lag := max(0, float64(now.Sub(r.At))/float64(time.Millisecond))
 		all = append(all, api.POPLoad{
-			Node: r.POP, Region: m.Region, Status: m.Status, RTT: m.RTT, Lag: &lag, Connections: r.Connections(), Rate: r.Rate,
+			Node: r.POP, Region: m.Region, Status: m.Status, RTT: m.RTT, Lag: &lag, Connections: r.Connections(), Rate: r.Rate(),
 		})
 		delete(byName, r.POP)
 	}

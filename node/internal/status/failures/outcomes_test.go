@@ -16,6 +16,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/outcome"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 	"github.com/rs/zerolog"
 )
 
@@ -83,7 +84,7 @@ func TestScannersOfTheDefaultListenerAreNoClientsOfATarget(t *testing.T) {
 
 func newRouter() *route.Router { return route.NewRouter(route.NewAffinity(time.Minute, 1)) }
 
-func send(r report, pop string, seq uint64, sender, receiver *route.Router) route.Report {
+func send(r report, pop string, seq uint64, sender, receiver *route.Router) reports.Report {
 	r.setNotes(sender)
 	sent := sender.Whole(new(route.Reporter), time.Now())
 	sent.POP, sent.Seq = pop, seq
@@ -101,7 +102,7 @@ func TestReportsCarryFailuresAndNothingIfIdle(t *testing.T) {
 	if got := m.Failing(now); len(got) != 1 || got[0] != f {
 		t.Errorf("got %+v, want %+v", got, f)
 	}
-	if got := m.Failing(now.Add(route.ReportLifetime + time.Second)); len(got) > 0 {
+	if got := m.Failing(now.Add(reports.Lifetime + time.Second)); len(got) > 0 {
 		t.Errorf("a silent POP still has the failures %+v", got)
 	}
 	if idle := send(report{}, "eu", 2, sender, receiver); len(idle.Notes) > 0 {
@@ -267,7 +268,7 @@ func TestClientsOfASilentPOPAreRememberedThroughACrash(t *testing.T) {
 			var running sync.WaitGroup
 			running.Go(func() { k.Keep(t.Context()) })
 			t.Cleanup(running.Wait)
-			time.Sleep(route.ReportLifetime + 2*keepInterval)
+			time.Sleep(reports.Lifetime + 2*keepInterval)
 			return k
 		}
 		start(map[string]uint64{"busy": 5, "idle": 0, "forgotten": 5, "back": 5}, "busy", "idle", "forgotten", "back")

@@ -9,7 +9,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/proxy"
-	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 const (
@@ -36,18 +36,18 @@ func queuesOf(requests map[string]proxy.RequestStats) queues {
 	return all
 }
 
-func (qs queues) notes() (notes []route.Note) {
+func (qs queues) notes() (notes []reports.Note) {
 	apps := slices.SortedFunc(maps.Keys(qs), func(a, b string) int {
 		return cmp.Or(cmp.Compare(qs[b].length(), qs[a].length()), cmp.Compare(a, b))
 	})
 	for _, app := range apps[:min(len(apps), maxQueues)] {
-		notes = append(notes, route.Note{App: app, Text: fmt.Sprintf(queueFormat, qs[app].queued, qs[app].away)})
+		notes = append(notes, reports.Note{App: app, Text: fmt.Sprintf(queueFormat, qs[app].queued, qs[app].away)})
 	}
 	return notes
 }
 
 // parseQueues ignores invalid notes.
-func parseQueues(notes []route.Note) queues {
+func parseQueues(notes []reports.Note) queues {
 	all := queues{}
 	for _, n := range notes[:min(len(notes), maxQueues)] {
 		var q queue

@@ -9,6 +9,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // Failure says that most clients of an app have failed at a POP, or that those of a site fare worse than they did.
@@ -53,13 +54,13 @@ const (
 )
 
 func (r report) setNotes(router *route.Router) {
-	var clients, failing []route.Note
+	var clients, failing []reports.Note
 	if r.lastMinute > 0 {
-		clients = append(clients, route.Note{Text: fmt.Sprintf(clientsFormat, r.lastSeconds, r.lastMinute)})
+		clients = append(clients, reports.Note{Text: fmt.Sprintf(clientsFormat, r.lastSeconds, r.lastMinute)})
 	}
 	for app, f := range r.failing {
 		text := fmt.Sprintf(failingFormat, f.Served, f.Failed, f.Seconds, f.Reason, f.Since, f.Status, f.Place, f.Where, f.Detail, f.Last, f.Extent)
-		failing = append(failing, route.Note{App: app, Text: text})
+		failing = append(failing, reports.Note{App: app, Text: text})
 	}
 	router.SetNotes(clientsTopic, clients)
 	router.SetNotes(failingTopic, failing)
@@ -67,12 +68,12 @@ func (r report) setNotes(router *route.Router) {
 }
 
 // parseReport returns the report in the notes of a peer. It ignores invalid notes.
-func parseReport(peer route.Reported) report {
-	r := report{failing: map[string]Failure{}, queues: parseQueues(peer.Notes(queueTopic))}
-	for _, n := range peer.Notes(clientsTopic) {
+func parseReport(peer reports.Report) report {
+	r := report{failing: map[string]Failure{}, queues: parseQueues(peer.Notes[queueTopic])}
+	for _, n := range peer.Notes[clientsTopic] {
 		_, _ = fmt.Sscanf(n.Text, clientsFormat, &r.lastSeconds, &r.lastMinute) // invalid numbers stay 0
 	}
-	for _, n := range peer.Notes(failingTopic) {
+	for _, n := range peer.Notes[failingTopic] {
 		var f Failure
 		values, _ := fmt.Sscanf(n.Text, failingFormat, &f.Served, &f.Failed, &f.Seconds, &f.Reason,
 			&f.Since, &f.Status, &f.Place, &f.Where, &f.Detail, &f.Last, &f.Extent)

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 var (
@@ -29,17 +30,17 @@ type appSums struct {
 // apps collects the sums. Unlike the metrics of single backends, they exist however many backends
 // there are. A service without backends has them with the region "".
 func (c *collector) apps(out page) {
-	snap, now, sums := c.parts.Router.Snapshot(), time.Now(), map[route.AppRegion]*appSums{}
+	snap, now, sums := c.parts.Router.Snapshot(), time.Now(), map[reports.AppRegion]*appSums{}
 	for _, s := range snap.Services {
-		sums[route.AppRegion{App: s.App}] = &appSums{}
+		sums[reports.AppRegion{App: s.App}] = &appSums{}
 	}
 	streams := c.parts.Router.Slots.Streams()
 	for b := range snap.Backends.All() {
-		place := route.AppRegion{App: b.App, Region: b.Region}
+		place := reports.AppRegion{App: b.App, Region: b.Region}
 		s := sums[place]
 		if s == nil {
 			s = &appSums{}
-			delete(sums, route.AppRegion{App: b.App})
+			delete(sums, reports.AppRegion{App: b.App})
 			sums[place] = s
 		}
 		own, _, why := c.parts.Router.Load(b, now)

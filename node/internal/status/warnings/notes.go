@@ -10,7 +10,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/geo/steering"
 	"github.com/edgeproxy/edgeproxy/internal/human"
-	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // The warnings of a POP travel as one JSON array, which is split into numbered notes.
@@ -23,21 +23,21 @@ const (
 )
 
 // encode returns the notes for these warnings, or none if there are none.
-func encode(all []api.Warning) (notes []route.Note) {
+func encode(all []api.Warning) (notes []reports.Note) {
 	if len(all) == 0 {
 		return nil
 	}
 	body, _ := json.Marshal(limit(all)) // it fails only for a year after 9999
 	for part := range slices.Chunk(body, noteBytes) {
-		notes = append(notes, route.Note{App: fmt.Sprintf("%03d", len(notes)), Text: string(part)})
+		notes = append(notes, reports.Note{App: fmt.Sprintf("%03d", len(notes)), Text: string(part)})
 	}
 	return notes
 }
 
 // decode returns the warnings in the report of a POP, or none if its notes are invalid.
-func decode(report route.Reported) (all []api.Warning) {
-	notes := report.Notes(notesTopic)
-	slices.SortFunc(notes, func(a, b route.Note) int { return cmp.Compare(a.App, b.App) })
+func decode(report reports.Report) (all []api.Warning) {
+	notes := slices.Clone(report.Notes[notesTopic])
+	slices.SortFunc(notes, func(a, b reports.Note) int { return cmp.Compare(a.App, b.App) })
 	var body []byte
 	for _, n := range notes {
 		body = append(body, n.Text...)

@@ -206,7 +206,7 @@ func TestWarningBeginsAndEndsOnce(t *testing.T) {
 			t.Errorf("a new text has changed the start: %+v", all)
 		}
 		us.facts.Offset = 0
-		if all := append(us.list(), eu.list()...); len(all) > 0 || len(eu.router.Reported(time.Now())[0].Notes(notesTopic)) > 0 {
+		if all := append(us.list(), eu.list()...); len(all) > 0 || len(eu.router.Reported(time.Now())[0].Notes[notesTopic]) > 0 {
 			t.Errorf("a healthy POP has %+v, or sends notes", all)
 		}
 		if log := us.log.String(); strings.Count(log, "warning begins") != 1 || strings.Count(log, "warning ends") != 1 || eu.log.Len() > 0 {

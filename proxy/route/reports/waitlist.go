@@ -1,4 +1,4 @@
-package route
+package reports
 
 import (
 	"maps"
@@ -31,8 +31,6 @@ type WaitQueue interface {
 
 // Waitlist has the queues of a POP that are not empty. It is safe for concurrent use.
 type Waitlist struct {
-	Unheard Unheard // makes the clients of a successor wait
-
 	nudges      chan struct{}
 	takesNudges atomic.Bool
 

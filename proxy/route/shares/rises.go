@@ -1,9 +1,11 @@
-package route
+package shares
 
 import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // A claim can shrink a peer's share below the connections that it has just opened. divide then takes the excess
@@ -11,7 +13,7 @@ import (
 // that knows of the excess takes all of it from its own share.
 
 // riseTime is how much later than this POP another one may act on a report, beyond the delay of the line.
-const riseTime = 4 * UrgentEvery
+const riseTime = 4 * reports.UrgentEvery
 
 // rise is a peer's recent increase of connections with one backend.
 type rise struct {
@@ -20,26 +22,26 @@ type rise struct {
 }
 
 // noteRises records which counts of a report are higher than before, and forgets old rises.
-func (p *peer) noteRises(counts map[string]int64, now time.Time) {
+func (p *peer) noteRises(report reports.Report, now time.Time) {
 	maps.DeleteFunc(p.rises, func(_ string, r rise) bool { return !now.Before(r.until) })
-	for id, n := range counts {
-		from := p.counts[id]
-		if n <= from || len(p.rises) >= maxReportedBackends {
+	for id, n := range report.Counts {
+		from := p.Counts[id]
+		if n <= from || len(p.rises) >= reports.MaxBackends {
 			continue
 		}
 		if earlier, ok := p.rises[id]; ok {
 			from = min(from, earlier.from)
 		}
-		p.rises[id] = rise{from, now.Add(riseTime + p.delay)}
+		p.rises[id] = rise{from, now.Add(riseTime + now.Sub(report.At))}
 	}
 }
 
 // countBeforeRise returns the peer's connections with a backend that all POPs know of.
 func (p *peer) countBeforeRise(id string, now time.Time) int64 {
 	if r := p.rises[id]; now.Before(r.until) {
-		return min(r.from, p.counts[id])
+		return min(r.from, p.Counts[id])
 	}
-	return p.counts[id]
+	return p.Counts[id]
 }
 
 // leftByRises returns the slots that parties[self] can use even if no other party knows of the rises.

@@ -1,9 +1,12 @@
-package route
+package shares
 
 import (
 	"math"
 	"strconv"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/proxy/route/internal/hashes"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // A report that raises a claim asks a question, which is a number. Each peer lowers its ceilings, and repeats the number
@@ -19,7 +22,7 @@ const (
 	recentQuestions = 1 << 12
 )
 
-// dialogue is the state of the questions between this POP and one peer. Guarded by estimate.mu.
+// dialogue is the state of the questions between this POP and one peer.
 type dialogue struct {
 	asked     int64     // the peer's open question, or 0
 	answered  int64     // the latest question of this POP that the peer has repeated
@@ -28,7 +31,7 @@ type dialogue struct {
 }
 
 // learn applies the notes of the peer's report, and reports whether they have a new question. latest is this POP's.
-func (g *dialogue) learn(notes Notes, latest int64) (asks bool) {
+func (g *dialogue) learn(notes reports.Notes, latest int64) (asks bool) {
 	for _, note := range notes[answerTopic] {
 		if n := numberIn(note); latest-recentQuestions < n && n <= latest {
 			g.answered = max(g.answered, n)
@@ -58,21 +61,21 @@ func (g *dialogue) withdraw(now time.Time) {
 
 // isOverdue reports whether the peer leaves a question open, as it does if it sends reports but reads none.
 func (g *dialogue) isOverdue(now time.Time) bool {
-	return g.owed > g.answered && now.Sub(g.owedSince) > silentAfter
+	return g.owed > g.answered && now.Sub(g.owedSince) > reports.SilentAfter
 }
 
-// askLocked begins a new question of the POP with this name.
-func (e *estimate) askLocked(self string, now time.Time) {
-	if e.sharers.question == 0 {
-		e.sharers.question = int64(mix(fingerprint(self)^uint64(now.UnixNano())) % firstQuestions)
+// ask begins a new question of the POP with this name.
+func (x *Exchange) ask(self string, now time.Time) {
+	if x.question == 0 {
+		x.question = int64(hashes.Mix(hashes.Of(self)^uint64(now.UnixNano())) % firstQuestions)
 	}
-	e.sharers.question++
+	x.question++
 }
 
-// answersLocked returns the notes that repeat the open questions of the peers.
-func (e *estimate) answersLocked() (notes []Note) {
-	for _, p := range e.peers {
-		if p.dialogue.asked != 0 && !p.expired {
+// answers returns the notes that repeat the open questions of the peers.
+func (x *Exchange) answers() (notes []reports.Note) {
+	for _, p := range x.peers {
+		if p.dialogue.asked != 0 && !p.IsExpired {
 			notes = append(notes, numberNote(p.dialogue.asked))
 		}
 	}
@@ -81,13 +84,13 @@ func (e *estimate) answersLocked() (notes []Note) {
 
 // answeredQuestion returns the latest question that all peers have answered, except silent and overdue ones, and those
 // that abstain at the backend.
-func (d *division) answeredQuestion(s limitedSlot) int64 {
-	if d.lacksReports {
+func (d *Division) answeredQuestion(b Backend) int64 {
+	if d.first == someLacking {
 		return 0
 	}
 	answered := int64(math.MaxInt64)
 	for _, p := range d.peers {
-		if !d.isSilent(p) && !p.dialogue.isOverdue(d.now) && d.needsAnswer(p, s) {
+		if !p.IsSilent(d.now) && !p.dialogue.isOverdue(d.now) && d.needsAnswer(p, b) {
 			answered = min(answered, p.dialogue.answered)
 		}
 	}
@@ -95,7 +98,7 @@ func (d *division) answeredQuestion(s limitedSlot) int64 {
 }
 
 // settlement follows what the peers know of this POP's use of one backend. A lower value applies at once, and a higher one
-// when they have answered. Guarded by estimate.mu.
+// when they have answered.
 type settlement struct {
 	guessed  int64 // the count or claim that they seem to know
 	raised   int64 // becomes guessed when all have sent a report after that of raisedAt has reached them
@@ -106,10 +109,10 @@ type settlement struct {
 	askedIn   int64
 }
 
-// guess updates guessed for the last reported value. The peers seem to have all reports up to the time heard.
-func (s *settlement) guess(reported int64, heard, now time.Time) {
+// guess updates guessed for the last reported value. The peers seem to have all reports up to knownUntil.
+func (s *settlement) guess(reported int64, knownUntil, now time.Time) {
 	s.guessed, s.raised = min(s.guessed, reported), min(s.raised, reported)
-	if !heard.Before(s.raisedAt) {
+	if !knownUntil.Before(s.raisedAt) {
 		s.guessed = s.raised
 	}
 	if s.guessed == s.raised && reported > s.guessed {
@@ -129,13 +132,14 @@ func (s *settlement) confirm(claim, answered, latest int64) {
 }
 
 // settle sets what the peers know of each share, after a report. It returns the note of a question that is still open.
-func (d *division) settle(rep *Reporter, latest int64) (question []Note) {
-	isOpen := false
-	for _, s := range d.slots {
-		known, count, claim := &s.share.settlement, rep.sent[s.ID].n, rep.claims[s.ID]
-		known.guess(max(count, claim), d.heard, d.now)
-		known.confirm(claim, d.answeredQuestion(s), latest)
-		s.share.settled.Store(max(min(known.guessed, count), known.confirmed))
+func (d *Division) settle() (question []reports.Note) {
+	latest, isOpen := d.x.question, false
+	for _, b := range d.backends {
+		known, count, claim := &b.Share.settlement, d.view.Sender.Count(b.ID), d.x.sentClaims[b.ID]
+		b.Share.reported = count
+		known.guess(max(count, claim), d.knownUntil, d.now)
+		known.confirm(claim, d.answeredQuestion(b), latest)
+		b.Share.settled.Store(max(min(known.guessed, count), known.confirmed))
 		isOpen = isOpen || known.confirmed < claim
 	}
 	if asks := d.divides && (isOpen || d.raisesClaim); !asks {
@@ -147,13 +151,13 @@ func (d *division) settle(rep *Reporter, latest int64) (question []Note) {
 	for _, p := range d.peers {
 		p.dialogue.await(latest, d.now)
 	}
-	return []Note{numberNote(latest)}
+	return []reports.Note{numberNote(latest)}
 }
 
-func numberNote(n int64) Note { return Note{Text: strconv.FormatInt(n, 36)} }
+func numberNote(n int64) reports.Note { return reports.Note{Text: strconv.FormatInt(n, 36)} }
 
 // numberIn returns the number of a question or an answer, or 0 if it is invalid.
-func numberIn(note Note) int64 {
+func numberIn(note reports.Note) int64 {
 	n, err := strconv.ParseInt(note.Text, 36, 64)
 	if err != nil {
 		return 0

@@ -1,0 +1,91 @@
+package upgrade
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/proxy/route/permits"
+)
+
+// An older process asks the newest one for the slots of backends with a hard limit, see package permits. Each list of its
+// counts ends with an Ask, and this file answers those.
+
+const (
+	// permitsKey is the key of Lost that has the JSON of a permits.Answer. It is no backend's ID.
+	permitsKey = "\npermits"
+	// maxCountsWait limits the wait for the counts of older processes, which usually takes a millisecond.
+	maxCountsWait = 500 * time.Millisecond
+)
+
+// GrantPermits begins to give slots to the older processes. Call it when the router knows how this POP shares the hard limits,
+// and before this process accepts clients. It returns when the older processes have stopped using their own shares, and their counts are here.
+func (p *DrainingProcesses) GrantPermits(ctx context.Context) {
+	p.mu.Lock()
+	p.grants = true
+	all := slices.Collect(maps.Values(p.conns))
+	p.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, maxCountsWait)
+	defer cancel()
+	for _, older := range all {
+		select {
+		case <-older.counted:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// applyList applies a complete list of counts, and answers its Ask if it has one.
+func (p *DrainingProcesses) applyList(conn net.Conn, older *process, counts map[string]DrainingCount, last message) {
+	if last.Ask == nil { // the process keeps a share of its own
+		p.setCounts(older, counts, last.Admits)
+		older.markCounted()
+		return
+	}
+	answer, _ := json.Marshal(p.grant(older, counts, *last.Ask, last.Admits)) // cannot fail: strings and numbers only
+	sendAnswer(conn, Lost{permitsKey: {string(answer)}})
+	if last.Ask.Ack > 0 {
+		older.markCounted()
+	}
+}
+
+// grant replaces the counts of an older process, and adds the slots that it gets.
+func (p *DrainingProcesses) grant(older *process, counts map[string]DrainingCount, ask permits.Ask, admits bool) permits.Answer {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if lacksLastGrant := ask.Ack < older.grantedIn; lacksLastGrant {
+		return permits.Answer{Seq: ask.Seq}
+	}
+	addSlots(counts, ask.Unused)
+	p.setCountsLocked(older, counts, admits)
+	if !p.grants || ask.Ack == 0 {
+		return permits.Answer{Seq: ask.Seq}
+	}
+	answer := p.router.GrantPermits(ask, time.Now())
+	addSlots(older.counts, answer.Granted) // the router has counted them already
+	if len(answer.Granted) > 0 {
+		older.grantedIn = ask.Seq
+	}
+	return answer
+}
+
+func addSlots(counts map[string]DrainingCount, slots map[string]int64) {
+	for id, n := range slots {
+		count := counts[id]
+		count.Slots += max(n, 0)
+		counts[id] = count
+	}
+}
+
+// permits returns the answer to an Ask. It returns false for other answers.
+func (l Lost) permits() (answer permits.Answer, isPermits bool) {
+	text := l[permitsKey]
+	if len(text) != 1 {
+		return answer, false
+	}
+	err := json.Unmarshal([]byte(text[0]), &answer)
+	return answer, err == nil
+}
