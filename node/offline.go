@@ -17,6 +17,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/datalayer"
 	"github.com/edgeproxy/edgeproxy/node/internal/tables"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/edgeproxy/edgeproxy/wg/device"
 	"github.com/rs/zerolog"
 )
@@ -52,7 +53,7 @@ func OpenFile(ctx context.Context, cfg *config.Config) (*File, error) {
 	if err != nil {
 		return nil, err
 	}
-	router := route.NewRouter(route.NewAffinity(0, 0))
+	router := route.NewRouter(affinity.NewAddresses(0, 0))
 	router.Tune(routerSettings(cfg))
 	publish := func(u tables.Update) *mesh.Snapshot {
 		router.Update(u.Snapshot, time.Now())

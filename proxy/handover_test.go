@@ -10,6 +10,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/rs/zerolog"
 )
 
@@ -19,7 +20,7 @@ import (
 func TestGiveAway(t *testing.T) {
 	needs.Slow(t)
 	b := newBackend(t, echo)
-	router := route.NewRouter(route.NewAffinity(0, 0))
+	router := route.NewRouter(affinity.NewAddresses(0, 0))
 	router.Update(snapshot(t, b.targets()), time.Now())
 	type generation struct {
 		srv *Server

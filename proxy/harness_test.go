@@ -18,6 +18,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/rs/zerolog"
 	"go.uber.org/goleak"
 )
@@ -117,7 +118,7 @@ func start(t testing.TB, impl func(Config, *route.Router, Geo, zerolog.Logger) r
 		s.Settings.ConnectTimeout = patience // a connect on loopback takes long only on a busy machine
 	}
 	r := &relay{log: &logBuffer{}, served: make(chan struct{})}
-	r.router = route.NewRouter(route.NewAffinity(s.ttl, 0))
+	r.router = route.NewRouter(affinity.NewAddresses(s.ttl, 0))
 	r.router.Update(snapshot(t, s.targets), time.Now())
 	log := zerolog.New(r.log)
 	if s.AccessLog = !s.quiet; s.quiet {

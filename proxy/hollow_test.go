@@ -14,6 +14,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 	"github.com/edgeproxy/edgeproxy/proxy/dialer"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/rs/zerolog"
 )
 
@@ -52,7 +53,7 @@ func (l closingLine) Dial(context.Context, string, string) (net.Conn, error) {
 
 func TestRoundTripsDoNotMakeACloseSlow(t *testing.T) {
 	const ms = time.Millisecond
-	server := New(Config{}, route.NewRouter(route.NewAffinity(0, 0)), nil, zerolog.Nop())
+	server := New(Config{}, route.NewRouter(affinity.NewAddresses(0, 0)), nil, zerolog.Nop())
 	for name, c := range map[string]struct {
 		through         string
 		line            closingLine

@@ -7,11 +7,12 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/proxy/outcome"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 func TestClientThatGetsOnlyAGreetingCountsOnce(t *testing.T) {
 	var apps outcome.Apps
-	slots, addr := &route.NewRouter(route.NewAffinity(0, 0)).Slots, netip.MustParseAddr("192.0.2.1")
+	slots, addr := &route.NewRouter(affinity.NewAddresses(0, 0)).Slots, netip.MustParseAddr("192.0.2.1")
 	greeted := func(backend string) *connInfo {
 		addr = addr.Next()
 		c := &connInfo{service: &service{outcomes: apps.Of("db")}, peer: netip.AddrPortFrom(addr, 1), slot: slots.Get(backend), pickedAt: time.Now(), connectTime: 1}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/rs/zerolog"
 )
 
@@ -59,7 +60,7 @@ func waitForRight(t *testing.T, make func(Config, *route.Router, Geo, zerolog.Lo
 		every int64
 		want  string
 	}{{1, "hello"}, {3, "hello"}, {0, ""}} {
-		router := route.NewRouter(route.NewAffinity(0, 0))
+		router := route.NewRouter(affinity.NewAddresses(0, 0))
 		router.Strict()
 		router.Update(snapshot(t, []target{{id: "a", addr: addr, hard: 1}}), time.Now())
 		rights := &scarceRights{slot: router.Slots.Get("a"), every: tc.every}

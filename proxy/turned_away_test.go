@@ -13,6 +13,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/proxy/outcome"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 // A connection is a text: ">40" and "<90" are bytes from the client and from the backend, and "wait" is five seconds.
@@ -113,7 +114,7 @@ func TestWhichClientsAreTurnedAway(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var apps outcome.Apps
-			slot, stranger := route.NewRouter(route.NewAffinity(0, 0)).Slots.Get("db-1"), netip.MustParseAddr("198.51.100.0")
+			slot, stranger := route.NewRouter(affinity.NewAddresses(0, 0)).Slots.Get("db-1"), netip.MustParseAddr("198.51.100.0")
 			play(t, &apps, slot, &stranger, slices.Repeat(c.before, 20))
 			got := play(t, &apps, slot, &stranger, slices.Repeat(c.then, 10))
 			served, failed, _ := got.Judge()
@@ -135,7 +136,7 @@ func TestOneAddressThatGotFurtherOnceShowsNoRefusal(t *testing.T) {
 		"two addresses":    {[]string{further, "new " + further, refused, "again " + refused}, 20},
 	} {
 		var apps outcome.Apps
-		slot, stranger := route.NewRouter(route.NewAffinity(0, 0)).Slots.Get("db-1"), netip.MustParseAddr("198.51.100.0")
+		slot, stranger := route.NewRouter(affinity.NewAddresses(0, 0)).Slots.Get("db-1"), netip.MustParseAddr("198.51.100.0")
 		play(t, &apps, slot, &stranger, c.before)
 		got := play(t, &apps, slot, &stranger, slices.Repeat([]string{refused, "new <41 >60 <36 backend"}, 10))
 		if _, failed, _ := got.Judge(); failed != c.failed {

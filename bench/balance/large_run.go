@@ -7,6 +7,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/linkslots"
 	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
@@ -162,7 +163,7 @@ func (r *largeRun) takeFull(v *visitor, choice route.Choice, askedAt time.Time) 
 	choice.Slot.FullAnswer().Record(askedAt, r.now)
 	choice.Slot.Release(r.now.Sub(askedAt))
 	v.query.FullSince = cmp.Or(v.query.FullSince, r.now.UnixNano())
-	if v.fulls++; v.fulls < route.MaxLinkAnswers {
+	if v.fulls++; v.fulls < linkslots.MaxAnswers {
 		r.search(v)
 	} else {
 		r.turnAway(v)
@@ -170,7 +171,7 @@ func (r *largeRun) takeFull(v *visitor, choice route.Choice, askedAt time.Time) 
 }
 
 // admit opens the client's connection. link is nil unless it passes another POP.
-func (r *largeRun) admit(v *visitor, choice route.Choice, link *route.LinkCount) {
+func (r *largeRun) admit(v *visitor, choice route.Choice, link *linkslots.Count) {
 	r.open(v.pop, v.query, choice, v.length).link = link
 	r.mostConnections = max(r.mostConnections, r.load[choice.Backend.ID])
 	if r.counts(v) {

@@ -25,6 +25,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/rs/zerolog"
 )
 
@@ -144,7 +145,7 @@ func judgement(m *Monitor) (text string) {
 
 // start returns a monitor whose checks run until the test ends. The test takes the place of Run.
 func (f *randomFleet) start(t *testing.T) *Monitor {
-	m := New(Config{Self: fleetSelf, DefaultCheck: fleetCheck, POPs: f}, route.NewRouter(route.NewAffinity(0, 0)), f, f, zerolog.Nop())
+	m := New(Config{Self: fleetSelf, DefaultCheck: fleetCheck, POPs: f}, route.NewRouter(affinity.NewAddresses(0, 0)), f, f, zerolog.Nop())
 	m.UseNames(f, func([]string) {})
 	m.SetMembers(fleetPeers)
 	var checks sync.WaitGroup

@@ -21,6 +21,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/rs/zerolog"
 )
 
@@ -106,7 +107,7 @@ func startPOPs(t *testing.T, do func(us, eu *pop, cut func())) {
 		pops := map[string]*pop{}
 		for i, name := range []string{"us", "eu"} {
 			p := &pop{
-				self: mesh.POP{Node: name, Region: geo.Region(name)}, router: route.NewRouter(route.NewAffinity(0, 0)),
+				self: mesh.POP{Node: name, Region: geo.Region(name)}, router: route.NewRouter(affinity.NewAddresses(0, 0)),
 				refused: map[string]bool{}, dials: map[string]int{}, watched: map[string]api.HealthState{},
 			}
 			local := mesh.Backend{ID: "local", Region: "us", Addr: netip.MustParseAddrPort(addrLocal), Healthy: true, At: "us"}
@@ -214,7 +215,7 @@ func TestBackendOfOnePOP(t *testing.T) {
 
 func TestLivePOPWithoutReportsIsUnheard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &pop{router: route.NewRouter(route.NewAffinity(0, 0))}
+		p := &pop{router: route.NewRouter(affinity.NewAddresses(0, 0))}
 		m := monitor.New(monitor.Config{}, p.router, p, p, zerolog.Nop())
 		for i, step := range []struct{ alive, reports, want string }{
 			{"a b", "a", ""}, // both are new

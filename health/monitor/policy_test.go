@@ -12,6 +12,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/health/monitor"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/rs/zerolog"
 )
 
@@ -30,7 +31,7 @@ type observer struct {
 func startObserver(t *testing.T, db mesh.Backend, do func(*observer)) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &observer{pop: &pop{
-			self: mesh.POP{Node: "eu", Region: "eu"}, router: route.NewRouter(route.NewAffinity(0, 0)),
+			self: mesh.POP{Node: "eu", Region: "eu"}, router: route.NewRouter(affinity.NewAddresses(0, 0)),
 			refused: map[string]bool{}, dials: map[string]int{}, watched: map[string]api.HealthState{},
 		}}
 		o.monitor = monitor.New(monitor.Config{Self: o.self, Incarnation: 1, DefaultCheck: mesh.DefaultCheck}, o.router, o, o, zerolog.Nop())
@@ -179,7 +180,7 @@ func TestPrimaryKeepsItsAddressUntilItsVerdictIsDown(t *testing.T) {
 }
 
 func TestFailedConnectOfAnotherPOPIsADoubtOnlyIfItLedThroughThisOne(t *testing.T) {
-	o := &pop{self: mesh.POP{Node: "eu"}, router: route.NewRouter(route.NewAffinity(0, 0))}
+	o := &pop{self: mesh.POP{Node: "eu"}, router: route.NewRouter(affinity.NewAddresses(0, 0))}
 	var doubted []string
 	m := monitor.New(monitor.Config{Self: o.self}, o.router, o, o, zerolog.Nop())
 	m.UseNames(nil, func(ids []string) { doubted = append(doubted, ids...) })

@@ -8,7 +8,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/internal/loops"
 	"github.com/edgeproxy/edgeproxy/proxy/outcome"
-	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/occupancy"
 )
 
 const (
@@ -20,13 +20,13 @@ const (
 // Queues finds the backends at which affinity keeps requests in a queue. To the POP, slow pages and long polls look
 // the same, but only a queue delays a probe too. The zero value is ready, and safe for concurrent use.
 type Queues struct {
-	watched sync.Map // by service: the route.Crowd of its queue, or nil
+	watched sync.Map // by service: the occupancy.Crowd of its queue, or nil
 }
 
 // List returns the queues, at most one for each service.
-func (q *Queues) List() (all []route.Crowd) {
+func (q *Queues) List() (all []occupancy.Crowd) {
 	for _, value := range q.watched.Range {
-		if crowd, ok := value.(route.Crowd); ok {
+		if crowd, ok := value.(occupancy.Crowd); ok {
 			all = append(all, crowd)
 		}
 	}
@@ -66,7 +66,7 @@ func (q *Queues) watch(ctx context.Context, p *Prober, service string) {
 }
 
 // findsQueue reports whether the idle backend passes a probe, and the busy one needs far longer for it.
-func (p *Prober) findsQueue(ctx context.Context, c route.Crowd) bool {
+func (p *Prober) findsQueue(ctx context.Context, c occupancy.Crowd) bool {
 	idle := p.timeProbe(ctx, c.Idle)
 	if idle.Outcome != outcome.Served {
 		return false

@@ -7,7 +7,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/health/monitor"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
-	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/occupancy"
 )
 
 func TestOnlyADelayedProbeShowsAQueue(t *testing.T) {
@@ -36,7 +36,7 @@ func TestOnlyADelayedProbeShowsAQueue(t *testing.T) {
 			wasListed := false
 			for second := range c.seconds + 20 {
 				if second < c.seconds {
-					s.router.Slots.Get("near").NoteBoundWait(route.BoundWait{Service: "shop", At: time.Now()})
+					s.router.Slots.Get("near").NoteBoundWait(occupancy.BoundWait{Service: "shop", At: time.Now()})
 				}
 				time.Sleep(time.Second)
 				wasListed = wasListed || len(queues.List()) > 0

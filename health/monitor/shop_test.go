@@ -23,6 +23,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 	"github.com/edgeproxy/edgeproxy/proxy/outcome"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/edgeproxy/edgeproxy/proxy/route/outlier"
 	"github.com/rs/zerolog"
 )
@@ -146,7 +147,7 @@ func inShop(t *testing.T, name string, do func(s *shop)) {
 
 // start begins a new process. restore is called before it runs.
 func (s *shop) start(snap *mesh.Snapshot, restore func()) {
-	s.router = route.NewRouter(route.NewAffinity(0, 0))
+	s.router = route.NewRouter(affinity.NewAddresses(0, 0))
 	s.router.Update(snap, time.Now())
 	s.tracker = outlier.NewTracker(s.router)
 	m := monitor.New(monitor.Config{Self: snap.Self, DefaultCheck: mesh.DefaultCheck}, s.router, s, nil, zerolog.Nop())

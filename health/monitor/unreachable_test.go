@@ -13,6 +13,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/health/monitor"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/rs/zerolog"
 )
 
@@ -33,7 +34,7 @@ func TestNewProcessGivesPOPsTimeToAnswer(t *testing.T) {
 		add("dying", "dying", "")
 		add("live", "live", "")
 		add("primary", "live", mesh.ChecksPrimary)
-		p := &pop{self: mesh.POP{Node: "eu"}, router: route.NewRouter(route.NewAffinity(0, 0)), watched: map[string]api.HealthState{}}
+		p := &pop{self: mesh.POP{Node: "eu"}, router: route.NewRouter(affinity.NewAddresses(0, 0)), watched: map[string]api.HealthState{}}
 		p.monitor = monitor.New(monitor.Config{Self: p.self, POPs: noPOPs{}}, p.router, p, p, zerolog.Nop())
 		p.monitor.InheritSilentWays([]string{"dead"})
 		p.useBackends(backends...)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
@@ -50,14 +51,14 @@ func withPOPBackend(snap *mesh.Snapshot) *mesh.Snapshot {
 }
 
 func TestTableThatFollowsDifferencesEqualsANewOne(t *testing.T) {
-	followed, verdicts := NewRouter(NewAffinity(0, 1)), map[string]HealthStatus{}
+	followed, verdicts := NewRouter(affinity.NewAddresses(0, 1)), map[string]HealthStatus{}
 	var needs leaseNeeds
 	followed.SetLargeMesh(true)
 	for step := range meshtest.RandomSteps(t, 1000) {
 		followed.Update(withPOPBackend(step.Followed), noon)
 		id := meshtest.IDs[step.Random.IntN(len(meshtest.IDs))]
 		verdicts[id] = HealthStatus{Backend: id, Down: step.Random.IntN(2) == 0}
-		fresh := NewRouter(NewAffinity(0, 1))
+		fresh := NewRouter(affinity.NewAddresses(0, 1))
 		fresh.SetLargeMesh(true)
 		fresh.Update(withPOPBackend(step.Fresh), noon)
 		for _, r := range []*Router{followed, fresh} {
@@ -81,7 +82,7 @@ func TestTableThatFollowsDifferencesEqualsANewOne(t *testing.T) {
 }
 
 func TestExclusionsAreThoseOfLoad(t *testing.T) {
-	r, seq, kinds := NewRouter(NewAffinity(0, 1)), uint64(0), map[Exclusion]bool{}
+	r, seq, kinds := NewRouter(affinity.NewAddresses(0, 1)), uint64(0), map[Exclusion]bool{}
 	var held []Choice
 	for step := range meshtest.RandomSteps(t, 3000) {
 		r.Update(step.Followed, noon)

@@ -31,7 +31,7 @@ func (r *Router) Exclusions(now time.Time) map[string]Exclusion {
 func (s *Slot) mayBeExcluded(now time.Time) bool {
 	u := s.readUsage()
 	mayBeFull := s.hasLimit.Load() && s.Connections()+u.linkSlots.Held() > 0
-	return mayBeFull || s.exclusion(now) != Included || u.fullAnswer.Applies(0, now) || u.loop.isPossibleLoop(now)
+	return mayBeFull || s.exclusion(now) != Included || u.fullAnswer.Applies(0, now) || u.loop.IsPossibleLoop(now)
 }
 
 // limitedAtPeers returns the backends with a hard limit that other POPs have connections with.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 func (r *Router) judge(now time.Time, down bool, ids ...string) {
@@ -25,7 +26,7 @@ func (r *Router) why(id string, now time.Time) Exclusion {
 // TestDownByChecks: it gets nothing, not from bound clients either, and gets
 // its share slowly when it is back.
 func TestDownByChecks(t *testing.T) {
-	r := NewRouter(NewAffinity(time.Minute, 0))
+	r := NewRouter(affinity.NewAddresses(time.Minute, 0))
 	r.Update(snapshot("sa", backend("a", "sa", soft(100)), backend("b", "sa", soft(100)), backend("c", "eu")), noon)
 	q := from("BR")
 	b, _ := r.Snapshot().Backend("a")

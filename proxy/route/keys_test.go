@@ -23,7 +23,7 @@ type keyedPOP struct {
 }
 
 func newKeyedPOP(ttl time.Duration, options []string, ids ...string) *keyedPOP {
-	p := &keyedPOP{NewRouter(NewAffinity(ttl, 0)), time.Unix(1e9, 0)}
+	p := &keyedPOP{NewRouter(affinity.NewAddresses(ttl, 0)), time.Unix(1e9, 0)}
 	p.setRows(options, ids...)
 	return p
 }

@@ -1,18 +1,22 @@
 package route
 
-import "slices"
+import (
+	"slices"
 
-// The POP of a backend keeps its hard limit for TCP clients. A LinkCount counts, and this file applies that to picks.
+	"github.com/edgeproxy/edgeproxy/proxy/route/linkslots"
+)
+
+// The POP of a backend keeps its hard limit for TCP clients. A linkslots.Count counts, and this file applies that to picks.
 
 // LinkSlots returns the slots that TCP clients of other POPs hold, if the backend belongs to this POP.
-func (s *Slot) LinkSlots() *LinkCount { return &s.ensureUsage().linkSlots }
+func (s *Slot) LinkSlots() *linkslots.Count { return &s.ensureUsage().linkSlots }
 
 // FullAnswer returns the last answer "full" from the backend's POP.
-func (s *Slot) FullAnswer() *LinkAnswer { return &s.ensureUsage().fullAnswer }
+func (s *Slot) FullAnswer() *linkslots.Answer { return &s.ensureUsage().fullAnswer }
 
 // AdmitLink takes a slot for a TCP client of another POP; count.Release gives it back. If mayRefuse is set and the
 // backend is at its hard limit, it takes none and returns false. count is nil if there is no such backend.
-func (l *limits) AdmitLink(id string, mayRefuse bool) (count *LinkCount, ok bool) {
+func (l *limits) AdmitLink(id string, mayRefuse bool) (count *linkslots.Count, ok bool) {
 	b, s := l.table.Load().Snapshot.Backends.Get(id), l.slots.find(id)
 	if b == nil || s == nil {
 		return nil, true

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
@@ -14,7 +15,7 @@ func routerWithBackendAt(pop string, reported int64, now time.Time) *Router {
 		Backends: [][]any{{"db", "db", "eu", "192.0.2.1", int64(80), nil, nil, nil, int64(2), nil}},
 		Pops:     [][]any{{"db", pop}},
 	}
-	r := NewRouter(NewAffinity(0, 0))
+	r := NewRouter(affinity.NewAddresses(0, 0))
 	r.Update(mesh.NewSnapshot(mesh.POP{Node: "eu-1", Region: "eu"}, rows, nil), now)
 	r.Learn(reports.Report{POP: "ap-1", Seq: 1, At: now, Whole: true, Counts: map[string]int64{"db": reported}}, now)
 	return r

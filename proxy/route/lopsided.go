@@ -1,6 +1,10 @@
 package route
 
-import "time"
+import (
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/proxy/route/occupancy"
+)
 
 // A backend is lopsided if it has more than twice the load of a working one of its app and region.
 
@@ -64,7 +68,7 @@ func (r *Router) Lopsided(now time.Time, random uint64) map[string]bool {
 }
 
 // NoteBoundWait records that a request waits long at the backend to which affinity has sent it.
-func (s *Slot) NoteBoundWait(w BoundWait) {
+func (s *Slot) NoteBoundWait(w occupancy.BoundWait) {
 	latest := &s.ensureUsage().boundWait
 	if old := latest.Load(); old == nil || w.At.Sub(old.At) >= time.Second {
 		latest.Store(new(w))
@@ -73,15 +77,15 @@ func (s *Slot) NoteBoundWait(w BoundWait) {
 
 // Crowds returns, by service, the busiest lopsided backend at which bound requests wait. It leaves out full backends,
 // whose requests spill.
-func (r *Router) Crowds(now time.Time, random uint64) map[string]Crowd {
-	t, o, crowds := r.table.Load(), r.newPickOptions(nil, now, random), map[string]Crowd{}
+func (r *Router) Crowds(now time.Time, random uint64) map[string]occupancy.Crowd {
+	t, o, crowds := r.table.Load(), r.newPickOptions(nil, now, random), map[string]occupancy.Crowd{}
 	for _, slot := range r.Slots.inUse() {
 		busy, wait := t.target(slot.ID), slot.readUsage().boundWait.Load()
 		if hasWaits := wait != nil && now.Sub(wait.At) < boundWaitTTL; !hasWaits || !busy.works(now) || o.isFull(busy, nil) {
 			continue
 		}
 		for other := range sample(t.neighbours(busy), random) {
-			c := Crowd{BoundWait: *wait, Busy: slot.ID, Idle: other.Slot.ID, AtBusy: int(busy.requests(&o)), AtIdle: int(other.requests(&o))}
+			c := occupancy.Crowd{BoundWait: *wait, Busy: slot.ID, Idle: other.Slot.ID, AtBusy: int(busy.requests(&o)), AtIdle: int(other.requests(&o))}
 			if worst, ok := crowds[wait.Service]; o.hasTwiceTheRequests(busy, other, 0) && (!ok || c.Excess() > worst.Excess()) {
 				crowds[wait.Service] = c
 			}

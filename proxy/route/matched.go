@@ -20,9 +20,6 @@ type matched struct {
 	hashesAddress bool // its address chooses its backend, without a binding
 }
 
-// unboundService is the service of the keys of such addresses. It has no TTL, so nothing is stored or shared.
-const unboundService = "\x00"
-
 // matchedSplits returns the splits of the apps that the rules of a service name, or nil.
 func matchedSplits(snap *mesh.Snapshot, way dispatch.Way) (splits map[string]*split) {
 	for _, r := range dispatch.ActiveRules(way.Target) {

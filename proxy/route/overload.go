@@ -26,8 +26,7 @@ func (r *Router) overloadedFor(t *Target, now time.Time) time.Duration {
 func (r *Router) pickIdle(t *Table, q Query, bound *Target, now time.Time, random uint64) (_ Choice, ok bool) {
 	busy := []*Slot{bound.Slot}
 	for other := range t.targetsWithShare(q.App) {
-		wasFull := now.UnixNano()-other.Slot.readUsage().full.latest.Load() < int64(spillAfter)
-		if wasFull || r.overloadedFor(other, now) > 0 {
+		if other.Slot.readUsage().full.WasFull(now) || r.overloadedFor(other, now) > 0 {
 			busy = append(busy, other.Slot)
 		}
 	}

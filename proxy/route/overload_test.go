@@ -6,6 +6,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
+	"github.com/edgeproxy/edgeproxy/proxy/route/occupancy"
 )
 
 type overloadSeconds map[string]time.Duration
@@ -57,8 +58,8 @@ func TestCookiesStopWaitingForABackendThatStaysFull(t *testing.T) {
 	q := from("BR")
 	q.App = r.PickUnbound(q, Only{Backend: "a"}, nil, noon, 1).Backend.App
 	cookie := affinity.Session{ByCookie: true, Waits: true, Token: affinity.CookieToken(q.App, "a")}
-	for after := time.Duration(0); after <= rebindAfter; after += time.Second {
-		if moves := r.PickSession(q, cookie, noon.Add(after), 1).Backend != nil; moves != (after == rebindAfter) {
+	for after := time.Duration(0); after <= occupancy.RebindAfter; after += time.Second {
+		if moves := r.PickSession(q, cookie, noon.Add(after), 1).Backend != nil; moves != (after == occupancy.RebindAfter) {
 			t.Fatalf("after %s the cookie moves: %t", after, moves)
 		}
 	}

@@ -66,7 +66,7 @@ func (t *Table) next(snap *mesh.Snapshot, stale map[string]bool, tuning Tuning, 
 // addStaleApps adds the apps that cannot be taken from the old table, although their backends may be the same.
 func (t *Table) addStaleApps(old *Table, stale map[string]bool) {
 	snap := t.Snapshot
-	affectsAll := t.tuning != old.tuning || snap.Self != old.Snapshot.Self || !maps.Equal(snap.Positions, old.Snapshot.Positions) || !t.order.equal(old.order)
+	affectsAll := t.tuning != old.tuning || snap.Self != old.Snapshot.Self || !maps.Equal(snap.Positions, old.Snapshot.Positions) || !t.order.Equal(old.order)
 	if !affectsAll && snap.SharesServices(old.Snapshot) {
 		return
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
+	"github.com/edgeproxy/edgeproxy/proxy/route/occupancy"
 	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
@@ -40,7 +41,7 @@ func TestCookieCountsOnlyForBackendsThatGetNewClients(t *testing.T) {
 func TestFreeStreamsOfAnotherPOPAreLoadButTakeNoSlot(t *testing.T) {
 	snap := snapshot("sa", backend("a", "sa", hard(3)), backend("b", "sa", hard(3)))
 	self, peer := newRouter(snap), newRouter(snap)
-	peer.Slots.Get("a").AddStreams(Streams{Free: 50})
+	peer.Slots.Get("a").AddStreams(occupancy.Streams{Free: 50})
 	report, _ := peer.Report(new(Reporter), noon)
 	report.POP, report.Seq = "peer", 1
 	self.Learn(report, noon)

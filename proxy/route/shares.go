@@ -74,7 +74,7 @@ func (r *reporting) renewClaims(rep *Reporter, table *Table, now time.Time) *sha
 		d.Add(backend)
 	}
 	e.measureHomesLocked(&rep.homes, table, d, now)
-	d.Claim(rep.homes.measured, slices.DeleteFunc(e.waitlist.Apps(), table.isLeased))
+	d.Claim(rep.homes.Measured(), slices.DeleteFunc(e.waitlist.Apps(), table.isLeased))
 	return d
 }
 

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/edgeproxy/edgeproxy/proxy/route/internal/hashes"
 )
 
@@ -69,7 +70,7 @@ func TestHardLimitIsExact(t *testing.T) {
 
 // TestReserve itself, where picks are too slow to meet often.
 func TestReserve(t *testing.T) {
-	s := NewRouter(NewAffinity(0, 0)).Slots.Get("x")
+	s := NewRouter(affinity.NewAddresses(0, 0)).Slots.Get("x")
 	for i := range 5 {
 		if !s.reserve(5) {
 			t.Fatalf("place %d of 5 cannot be taken", i+1)

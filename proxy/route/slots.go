@@ -107,12 +107,12 @@ func (s *Slots) prune(removed []string, keep func(id string) bool) {
 		}
 	}
 	if wasActive {
-		s.used.active.remove(func(slot *Slot) bool { return isPruned(slot.ownConnections.Load()) })
+		s.used.active.Remove(func(slot *Slot) bool { return isPruned(slot.ownConnections.Load()) })
 	}
 }
 
 // list returns the slots that this POP has used or marked. The caller must not change the slice, because other callers read it too.
-func (s *Slots) list() []*Slot { return s.orEmpty().used.active.all() }
+func (s *Slots) list() []*Slot { return s.orEmpty().used.active.All() }
 
 // Connections returns how many connections this POP has with each backend that has any.
 func (s *Slots) Connections() map[string]int64 {

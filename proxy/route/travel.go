@@ -113,7 +113,7 @@ func (t travel) explain(p *appBackends, now time.Time) string {
 		sentences = append(sentences, fmt.Sprintf(text, t.stay.Milliseconds(), full))
 	}
 	for _, g := range p.groups {
-		if g.region != full && g.demand.load.isBusy(t.cost, now) {
+		if g.region != full && g.demand.load.IsBusy(t.cost, now) {
 			sentences = append(sentences, fmt.Sprintf("Region %s needs its slots for its own requests, so it takes none that overflow from %s.", g.region, full))
 		}
 	}

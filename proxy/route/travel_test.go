@@ -146,7 +146,7 @@ func TestRegionWithRoomIsNotBusy(t *testing.T) {
 			m.routers[0].Waitlist().Add(longQueue{}, "myapp")
 		}
 		m.pass(10 * time.Second)
-		if load := m.routers[1].peerLoads["0"][reports.AppRegion{App: "myapp", Region: "sa"}]; load >= busyLoad || len(m.open[0]) != c.held {
+		if load := m.routers[1].peerLoads["0"][reports.AppRegion{App: "myapp", Region: "sa"}]; load >= 80 || len(m.open[0]) != c.held {
 			t.Errorf("%s: the load is %d %% with %d requests", name, load, len(m.open[0]))
 		}
 	}

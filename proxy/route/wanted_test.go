@@ -1,6 +1,10 @@
 package route
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/edgeproxy/edgeproxy/proxy/route/occupancy"
+)
 
 func TestPlaceIsWantedWhileItsBackendAnswersNothing(t *testing.T) {
 	for pop := range 2 {
@@ -16,14 +20,14 @@ func TestPlaceIsWantedWhileItsBackendAnswersNothing(t *testing.T) {
 		slot.BeginRequest(m.now)
 		for range 4 {
 			slot.BeginRequest(m.now)
-			m.pass(stallTime / 2)
+			m.pass(occupancy.StallTime / 2)
 			expect("while others are answered", false)
 			slot.EndRequest(true, m.now)
 		}
-		m.pass(2 * stallTime)
+		m.pass(2 * occupancy.StallTime)
 		expect("without answers", true)
 		slot.EndRequest(false, m.now)
-		m.pass(2 * stallTime)
+		m.pass(2 * occupancy.StallTime)
 		expect("after its end", false)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 	"github.com/edgeproxy/edgeproxy/node/internal/registry"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/rs/zerolog"
 )
 
@@ -38,7 +39,7 @@ func TestCostOfReasons(t *testing.T) {
 			Registered: now.Add(time.Duration(i-1000) * time.Second), Heartbeat: now.Add(time.Duration(i-1000) * time.Second),
 		}})
 	}
-	router := route.NewRouter(route.NewAffinity(0, 0))
+	router := route.NewRouter(affinity.NewAddresses(0, 0))
 	router.Update(snap, now)
 	a := New(Config{}, router, registered{registry: registry.New(registry.Config{}, router, nil, nil, noMesh{}, zerolog.Nop())})
 	reason := func() string { return a.exclusionReason(route.Expired, snap.Backends.Get("0"), now) }

@@ -22,6 +22,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/tables"
 	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/rs/zerolog"
 )
 
@@ -67,7 +68,7 @@ func must(t *testing.T, err error) {
 func (s *state) open(t *testing.T, after time.Duration) *pop {
 	dir, err := os.MkdirTemp("", "merges") // not t.TempDir, which would keep thousands of files until the end
 	must(t, err)
-	p := &pop{path: filepath.Join(dir, "routing.db"), life: s.life, now: s.now + after.Milliseconds(), router: route.NewRouter(route.NewAffinity(0, 0))}
+	p := &pop{path: filepath.Join(dir, "routing.db"), life: s.life, now: s.now + after.Milliseconds(), router: route.NewRouter(affinity.NewAddresses(0, 0))}
 	if s.file != nil {
 		must(t, os.WriteFile(p.path, s.file, 0o600))
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/status/events"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/losses"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/rs/zerolog"
 )
 
@@ -324,7 +325,7 @@ func newTestServer(cfg ServerConfig, rows api.POP) *Server {
 	for role, app := range map[string]string{api.RoleRead: "", api.RoleAgent: "web", api.RolePurge: "", api.RoleAdmin: ""} {
 		snap.Tokens = append(snap.Tokens, mesh.Token{Name: "a", Hash: hashToken(role), Role: role, App: app})
 	}
-	router := route.NewRouter(route.NewAffinity(0, 0))
+	router := route.NewRouter(affinity.NewAddresses(0, 0))
 	router.Update(snap, time.Now())
 	parts := Parts{Tokens: new(NewTokens(router, nil, time.Now)), Feed: events.New("sa", 1, nil), Losses: losses.New(router, nil, nil)}
 	parts.DB = new(datalayer.Database)

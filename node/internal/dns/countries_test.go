@@ -14,6 +14,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 // meshes have a POP and a backend in each region. Their regions are sorted.
@@ -35,7 +36,7 @@ func routers(regions []geo.Region, tuning route.Tuning) map[geo.Region]*route.Ro
 			meshtest.AddBackends(&snap.Backends, mesh.Backend{ID: string(r), App: "web", Region: r, Addr: addr, Healthy: true, Weight: 1, SoftLimit: 50})
 			snap.Positions[r] = r.Locate(nil)
 		}
-		all[own] = route.NewRouter(route.NewAffinity(0, 0))
+		all[own] = route.NewRouter(affinity.NewAddresses(0, 0))
 		all[own].Tune(tuning)
 		all[own].Update(snap, time.Now())
 	}

@@ -12,10 +12,11 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/files/fileserver"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 func TestRoutesAreComparedOncePerSnapshot(t *testing.T) {
-	router := route.NewRouter(route.NewAffinity(0, 0))
+	router := route.NewRouter(affinity.NewAddresses(0, 0))
 	s, b := &Servers{router: router}, &mesh.Backend{App: "web", Files: "/srv"}
 	s.accepted.Store(new([]string))
 	setRoutes := func(routes string) {
@@ -44,7 +45,7 @@ func TestRoutesAreComparedOncePerSnapshot(t *testing.T) {
 }
 
 func TestAcceptedTopFileEndsOnlyTheOutageAboutADenial(t *testing.T) {
-	router := route.NewRouter(route.NewAffinity(0, 0))
+	router := route.NewRouter(affinity.NewAddresses(0, 0))
 	router.Update(mesh.NewSnapshot(mesh.POP{}, mesh.Rows{
 		Services:     [][]any{append([]any{"web"}, make([]any, len(mesh.ServiceColumns)-1)...)},
 		NamedOptions: [][]any{{"services/web/http", "1.1"}}}, nil), time.Now())

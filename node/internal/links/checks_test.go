@@ -6,11 +6,12 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/proxy/backlog"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/rs/zerolog"
 )
 
 func TestCheckReachesItsBackendWithoutAGate(t *testing.T) {
-	snap, router := linkSnapshot(), route.NewRouter(route.NewAffinity(0, 1))
+	snap, router := linkSnapshot(), route.NewRouter(affinity.NewAddresses(0, 1))
 	snap.Services[0].HTTP = "1.1"
 	router.Update(snap, time.Now())
 	cfg := Config{Gates: new(backlog.Gates), ConnectTimeout: func() time.Duration { return time.Second }}

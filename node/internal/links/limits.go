@@ -5,6 +5,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/linkslots"
 )
 
 // A pool can open its next connection before this POP has seen the end of the last one. So a client waits before it is refused.
@@ -15,7 +16,7 @@ const (
 )
 
 // admit implements mux.Config.Admit. Checks and connections that may carry HTTP requests are not counted.
-func (t *Links) admit(id string, mayRefuse bool, timeout time.Duration) (*route.LinkCount, bool) {
+func (t *Links) admit(id string, mayRefuse bool, timeout time.Duration) (*linkslots.Count, bool) {
 	snap := t.router.Snapshot()
 	b, exists := snap.Backend(id) // not for the ID of a check
 	if !exists {
@@ -38,7 +39,7 @@ func (t *Links) admit(id string, mayRefuse bool, timeout time.Duration) (*route.
 }
 
 // releaseLag returns the time by which a count can miss the end of a connection.
-func releaseLag(count *route.LinkCount) time.Duration {
+func releaseLag(count *linkslots.Count) time.Duration {
 	if count.HasInherited() {
 		return inheritedLag
 	}

@@ -9,11 +9,12 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 // withOneSlot returns Links whose backends have a hard limit of 1.
 func withOneSlot(speaksHTTP bool) *Links {
-	snap, router := linkSnapshot(), route.NewRouter(route.NewAffinity(0, 1))
+	snap, router := linkSnapshot(), route.NewRouter(affinity.NewAddresses(0, 1))
 	meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) {
 		for i := range all {
 			all[i].HardLimit = 1

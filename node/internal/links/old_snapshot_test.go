@@ -10,6 +10,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/backlog"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/rs/zerolog"
 )
 
@@ -20,7 +21,7 @@ func TestLinkHoldsNoSnapshot(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer backend.Close()
-		router := route.NewRouter(route.NewAffinity(0, 1))
+		router := route.NewRouter(affinity.NewAddresses(0, 1))
 		publish := func() weak.Pointer[mesh.Snapshot] {
 			snap := linkSnapshot()
 			b, _ := snap.Backend("ours")

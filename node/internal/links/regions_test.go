@@ -19,6 +19,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/links/mux"
 	"github.com/edgeproxy/edgeproxy/proxy/dialer"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/rs/zerolog"
 )
 
@@ -170,7 +171,7 @@ func TestLinksToRegions(t *testing.T) {
 }
 
 func TestBackendsThatACarrierServes(t *testing.T) {
-	snap, router := linkSnapshot(), route.NewRouter(route.NewAffinity(0, 1))
+	snap, router := linkSnapshot(), route.NewRouter(affinity.NewAddresses(0, 1))
 	addr := netip.MustParseAddrPort("10.0.0.2:80")
 	snap.Backends = mesh.NewBackends([]mesh.Backend{
 		{ID: "nested", At: "region:us-iad", Through: "region:us-iad", Healthy: true, Addr: addr},

@@ -33,7 +33,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 	"github.com/edgeproxy/edgeproxy/proxy"
-	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/rs/zerolog"
 )
 
@@ -74,7 +74,7 @@ type Listeners struct {
 	cfg         Config
 	server      *proxy.Server
 	router      mesh.SnapshotSource
-	affinity    *route.Affinity
+	affinity    *affinity.Addresses
 	defaultPort *proxy.Port
 	reserved    map[string]string // this POP's own listen addresses, with their purpose
 	log         zerolog.Logger
@@ -105,7 +105,7 @@ type listener struct {
 }
 
 // New returns the listeners of a POP, which Start opens.
-func New(cfg Config, server *proxy.Server, router mesh.SnapshotSource, affinity *route.Affinity, log zerolog.Logger) *Listeners {
+func New(cfg Config, server *proxy.Server, router mesh.SnapshotSource, affinity *affinity.Addresses, log zerolog.Logger) *Listeners {
 	return &Listeners{
 		cfg: cfg, server: server, router: router, affinity: affinity, defaultPort: defaultPort(cfg.App),
 		log:    log.With().Str("component", "services").Logger(),

@@ -8,6 +8,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/rs/zerolog"
 )
 
@@ -16,7 +17,7 @@ type noHTTP struct{ proxy.Handler }
 func (noHTTP) SetListening(bool) {}
 
 func TestFrozenListenersFollowOnlyUnchangedServices(t *testing.T) {
-	affinity := route.NewAffinity(0, 0)
+	affinity := affinity.NewAddresses(0, 0)
 	router := route.NewRouter(affinity)
 	empty := mesh.NewSnapshot(mesh.POP{}, mesh.Rows{}, nil)
 	publish := func(services []mesh.Service) {

@@ -11,6 +11,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/upgrade"
 	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 // A BindingKeeper keeps the affinity of clients with open connections, and removes expired bindings.
@@ -28,14 +29,14 @@ const (
 
 // BindingKeeper looks after the bindings of a POP. It is safe for concurrent use.
 type BindingKeeper struct {
-	affinity *route.Affinity
+	affinity *affinity.Addresses
 	router   *route.Router
 	server   *proxy.Server
 	lopsided atomic.Pointer[map[string]bool] // by backend, as of the last pass
 }
 
 // NewBindingKeeper returns a keeper for the connections of a server.
-func NewBindingKeeper(affinity *route.Affinity, router *route.Router, server *proxy.Server) *BindingKeeper {
+func NewBindingKeeper(affinity *affinity.Addresses, router *route.Router, server *proxy.Server) *BindingKeeper {
 	k := &BindingKeeper{affinity: affinity, router: router, server: server}
 	k.lopsided.Store(&map[string]bool{})
 	return k
@@ -81,8 +82,8 @@ func (k *BindingKeeper) Renew(c upgrade.DrainingClient, now time.Time) {
 	if (*k.lopsided.Load())[c.Backend] {
 		return
 	}
-	k.affinity.Renew(route.KeyOf(c.App, c.Addr), c.Backend, now)
-	k.affinity.Renew(route.KeyOf("", c.Addr), c.Backend, now) // of the default listener
+	k.affinity.Renew(affinity.KeyOf(c.App, c.Addr), c.Backend, now)
+	k.affinity.Renew(affinity.KeyOf("", c.Addr), c.Backend, now) // of the default listener
 }
 
 // repeat calls pass whenever a renewal is due, within a loops.Budget. It looks each second, because a TTL can change.

@@ -13,7 +13,7 @@ import (
 
 func TestForwardingStopsSoonIfNoProcessReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		bindings := route.NewAffinity(time.Hour, 0)
+		bindings := affinity.NewAddresses(time.Hour, 0)
 		p := &process{world: &world{}, name: "eu1", router: route.NewRouter(bindings)}
 		p.loadRows()
 		for hash := range uint64(10_000) {

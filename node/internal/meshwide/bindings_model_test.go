@@ -202,14 +202,14 @@ func (h history) restart() {
 	old := h.process(oneOf(h, modelPOPs))
 	old.retire()
 	time.Sleep(h.upTo(3 * time.Second))
-	h.start(old.name, route.NewAffinity(time.Hour, 0))
+	h.start(old.name, affinity.NewAddresses(time.Hour, 0))
 	h.disconnect(func(m *member) bool { return m.process == old })
 	h.visit()
 }
 
 // upgrade has the order of Node.handOver. At each stage, the old process ends a login.
 func (h history) upgrade() {
-	old, next := h.process(oneOf(h, modelPOPs)), route.NewAffinity(time.Hour, 0)
+	old, next := h.process(oneOf(h, modelPOPs)), affinity.NewAddresses(time.Hour, 0)
 	var sessions []*chatRoom
 	logIn := func() {
 		time.Sleep(h.upTo(time.Second))

@@ -9,11 +9,12 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 // TestStop: no timer is left if a rule ends at the moment of Stop.
 func TestStop(t *testing.T) {
-	router := route.NewRouter(route.NewAffinity(0, 0))
+	router := route.NewRouter(affinity.NewAddresses(0, 0))
 	router.Update(&mesh.Snapshot{ClientRules: []mesh.ClientRule{{ID: "a", Until: time.Now().Add(time.Hour)}}}, time.Now())
 	r := NewClientRules(ClientRulesConfig{Now: time.Now}, router, &proxy.Server{})
 	if r.timer == nil {
@@ -31,7 +32,7 @@ func TestTightenThenLoosen(t *testing.T) {
 	rule := func(clients string, allow bool) mesh.ClientRule {
 		return mesh.ClientRule{ID: clients, Clients: mesh.Clients{Network: netip.MustParsePrefix(clients)}, Allow: allow}
 	}
-	r := NewClientRules(ClientRulesConfig{Now: time.Now}, route.NewRouter(route.NewAffinity(0, 0)), &proxy.Server{})
+	r := NewClientRules(ClientRulesConfig{Now: time.Now}, route.NewRouter(affinity.NewAddresses(0, 0)), &proxy.Server{})
 	expect := func(admitted ...string) {
 		t.Helper()
 		for _, client := range []string{"10.0.0.1", "10.1.0.1", "10.2.0.1", "192.0.2.1"} {
@@ -58,7 +59,7 @@ func TestTightenThenLoosen(t *testing.T) {
 // TestRulesFollowTheAppsAtTheDefaultListener: an app's rule applies before the router has its backend, and until it has lost it.
 func TestRulesFollowTheAppsAtTheDefaultListener(t *testing.T) {
 	rules := []mesh.ClientRule{{ID: "all shop", App: "shop"}}
-	r := NewClientRules(ClientRulesConfig{Now: time.Now}, route.NewRouter(route.NewAffinity(0, 0)), &proxy.Server{})
+	r := NewClientRules(ClientRulesConfig{Now: time.Now}, route.NewRouter(affinity.NewAddresses(0, 0)), &proxy.Server{})
 	isRefused := func() bool { return r.Find(netip.MustParseAddr("192.0.2.1"), "") != nil }
 	wasEnabled := false
 	for _, isEnabled := range []bool{false, true, true, false} {

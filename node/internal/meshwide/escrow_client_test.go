@@ -11,6 +11,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/meshwide"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/edgeproxy/edgeproxy/proxy/route/escrow"
 )
 
@@ -62,7 +63,7 @@ func startPOPs(t *testing.T, backend string) (us, eu *escrowPOP) {
 	us, eu = &escrowPOP{t: t, name: "us"}, &escrowPOP{t: t, name: "eu"}
 	us.other, eu.other = eu, us
 	for _, p := range []*escrowPOP{us, eu} {
-		p.router = route.NewRouter(route.NewAffinity(0, 0))
+		p.router = route.NewRouter(affinity.NewAddresses(0, 0))
 		p.router.Strict()
 		p.useBackend(backend)
 		p.client = meshwide.NewEscrowClient(p.name, 1, p.router, p)

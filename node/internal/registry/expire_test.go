@@ -9,6 +9,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 func TestDownCountsOnlyInAWorkingApp(t *testing.T) {
@@ -34,7 +35,7 @@ func TestDownCountsOnlyInAWorkingApp(t *testing.T) {
 			})
 			verdicts = append(verdicts, route.HealthStatus{Backend: id, Down: slices.Contains(c.down, id)})
 		}
-		r := &Registry{router: route.NewRouter(route.NewAffinity(0, 0))}
+		r := &Registry{router: route.NewRouter(affinity.NewAddresses(0, 0))}
 		r.router.Update(snap, now)
 		r.router.Judge(verdicts, now)
 		if got := r.downInWorkingApps(snap, now); len(got) != c.want {

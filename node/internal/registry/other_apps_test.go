@@ -9,6 +9,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 // TestTokenKeepsToItsApp asks the POP here of the region eu, which is 10.0.0.1 in a LAN, and has two networks of containers.
@@ -81,7 +82,7 @@ func TestContainerBridges(t *testing.T) {
 }
 
 func registryWith(backends ...mesh.Backend) *Registry {
-	router := route.NewRouter(route.NewAffinity(0, 0))
+	router := route.NewRouter(affinity.NewAddresses(0, 0))
 	router.Update(&mesh.Snapshot{Self: mesh.POP{Node: "here", Region: "eu"}, Backends: mesh.NewBackends(backends...)}, time.Now())
 	return &Registry{cfg: Config{Self: "here"}, router: router}
 }

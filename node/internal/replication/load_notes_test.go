@@ -9,12 +9,13 @@ import (
 	"github.com/edgeproxy/edgeproxy/gossip"
 	"github.com/edgeproxy/edgeproxy/health/monitor"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 	"github.com/rs/zerolog"
 )
 
 func newIdleLoad() *Load {
-	router := route.NewRouter(route.NewAffinity(time.Minute, 1))
+	router := route.NewRouter(affinity.NewAddresses(time.Minute, 1))
 	return NewLoad("eu", 1, router, monitor.New(monitor.Config{}, router, nil, nil, zerolog.Nop()))
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/gossip/questions"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 // testPOP passes its messages to the other of two POPs, and loses them if there is none.
@@ -23,7 +24,7 @@ type testPOP struct {
 }
 
 func newTestPOP(name string) *testPOP {
-	p := &testPOP{name: name, router: route.NewRouter(route.NewAffinity(0, 0))}
+	p := &testPOP{name: name, router: route.NewRouter(affinity.NewAddresses(0, 0))}
 	p.exchange = questions.New(p)
 	p.router.Update(&mesh.Snapshot{}, time.Now())
 	p.router.Slots.Inherit("model", 2)

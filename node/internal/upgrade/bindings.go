@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 // bound is the backend of one client, as an old process writes it for its successor.
@@ -23,7 +24,7 @@ type bound struct {
 	Backend string
 	Last    int64 // unix ns of the client's last connection
 
-	Lost   string // see route.Affinity.Lost
+	Lost   string // see affinity.Addresses.Lost
 	LostAt time.Time
 }
 
@@ -40,7 +41,7 @@ func createNameless(db, purpose string) (*os.File, error) {
 }
 
 // WriteBindings writes all bindings to a nameless file.
-func WriteBindings(db string, a *route.Affinity) (f *os.File, err error) {
+func WriteBindings(db string, a *affinity.Addresses) (f *os.File, err error) {
 	if f, err = createNameless(db, FileBindings); err != nil {
 		return nil, err
 	}
@@ -63,7 +64,7 @@ func WriteBindings(db string, a *route.Affinity) (f *os.File, err error) {
 }
 
 // ReadBindings reads the bindings that the old process wrote, and closes the file.
-func ReadBindings(f *os.File, a *route.Affinity) error {
+func ReadBindings(f *os.File, a *affinity.Addresses) error {
 	defer f.Close()
 	// Read from the beginning: a successor that failed may have moved the offset.
 	dec := gob.NewDecoder(bufio.NewReaderSize(io.NewSectionReader(f, 0, math.MaxInt64), 64<<10))

@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/node/internal/upgrade"
-	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 func TestSuccessorKnowsTheLostBackend(t *testing.T) {
-	old, successor := route.NewAffinity(time.Hour, 0), route.NewAffinity(time.Hour, 0)
-	k, now := route.KeyOf("web", netip.MustParseAddr("192.0.2.1")), time.Now()
+	old, successor := affinity.NewAddresses(time.Hour, 0), affinity.NewAddresses(time.Hour, 0)
+	k, now := affinity.KeyOf("web", netip.MustParseAddr("192.0.2.1")), time.Now()
 	old.Put(k, "b", now)
 	old.SetLost(k, "a", now.Add(-time.Minute))
 	f, err := upgrade.WriteBindings(filepath.Join(t.TempDir(), "routing.db"), old)

@@ -18,6 +18,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/internal/queue"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
@@ -146,7 +147,7 @@ func (p pool) start(t *testing.T, result *poolResult) *poolMesh {
 	}
 	m.rows = rows
 	for i := range p.pops {
-		router := route.NewRouter(route.NewAffinity(0, 0))
+		router := route.NewRouter(affinity.NewAddresses(0, 0))
 		m.routers, m.queues[i].Finder = append(m.routers, router), search.NewFinder(router)
 		m.setOption(i, p.isRegional)
 		router.SetRoundTrips(p.roundTrips(i))

@@ -12,6 +12,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/internal/queue"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
@@ -24,7 +25,7 @@ type pop struct {
 
 func withPOP(t *testing.T, test func(*testing.T, *pop)) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &pop{router: route.NewRouter(route.NewAffinity(time.Hour, 0))}
+		p := &pop{router: route.NewRouter(affinity.NewAddresses(time.Hour, 0))}
 		p.Finder = search.NewFinder(p.router)
 		p.sendShopTo("web")
 		p.a, p.b = (<-p.ask(t.Context(), "web", "a")).Choice, (<-p.ask(t.Context(), "web", "b")).Choice

@@ -8,6 +8,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
+	"github.com/edgeproxy/edgeproxy/proxy/route/linkslots"
 	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
@@ -21,7 +23,7 @@ func routerWithPOP(pop string, backends int) *route.Router {
 			rows.Pops = append(rows.Pops, []any{id, pop})
 		}
 	}
-	router := route.NewRouter(route.NewAffinity(0, 0))
+	router := route.NewRouter(affinity.NewAddresses(0, 0))
 	router.Update(mesh.NewSnapshot(mesh.POP{Node: "eu-1", Region: "eu"}, rows, nil), start)
 	return router
 }
@@ -31,7 +33,7 @@ func firstStep(router *route.Router, kind search.Kind) search.Step {
 }
 
 func TestFullIsNoAttempt(t *testing.T) {
-	for backends, want := range map[int]int{1: 1, 5: 5, 30: route.MaxLinkAnswers} {
+	for backends, want := range map[int]int{1: 1, 5: 5, 30: linkslots.MaxAnswers} {
 		var s search.Search
 		finder, now, asked := search.NewFinder(routerWithPOP("us-1", backends)), start, map[string]bool{}
 		for {

@@ -27,7 +27,7 @@ func TestClientsThatWaitForNewsOfTheirKey(t *testing.T) {
 		"a request for a late backend":    {late, search.Request, search.WaitForBackend, search.Connect},
 		"a connection for a late backend": {late, search.Connection, search.WaitForBackend, search.Connect},
 	} {
-		bindings, g := route.NewAffinity(time.Hour, 0), goal(c.kind)
+		bindings, g := affinity.NewAddresses(time.Hour, 0), goal(c.kind)
 		router := route.NewRouter(bindings)
 		router.SetKeySource(startingPOP{})
 		router.Update(newRouter(false, "a").Snapshot(), start)
@@ -49,7 +49,7 @@ func TestClientsThatWaitForNewsOfTheirKey(t *testing.T) {
 
 func TestConnectionsThatWaitForNewsAreLimited(t *testing.T) {
 	const unknown, late, limit = 1, 2, 1000
-	bindings, g := route.NewAffinity(time.Hour, 0), goal(search.Connection)
+	bindings, g := affinity.NewAddresses(time.Hour, 0), goal(search.Connection)
 	router := route.NewRouter(bindings)
 	router.SetKeySource(startingPOP{})
 	router.Update(newRouter(false, "a").Snapshot(), start)

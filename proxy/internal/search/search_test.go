@@ -9,6 +9,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/search"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 var start = time.Unix(1_800_000_000, 0)
@@ -19,7 +20,7 @@ func newRouter(strict bool, ids ...string) *route.Router {
 	for _, id := range ids {
 		rows.Backends = append(rows.Backends, []any{id, "web", "eu", "192.0.2.1", int64(80), nil, nil, nil, int64(1), nil})
 	}
-	router := route.NewRouter(route.NewAffinity(0, 0))
+	router := route.NewRouter(affinity.NewAddresses(0, 0))
 	if strict {
 		router.Strict()
 	}

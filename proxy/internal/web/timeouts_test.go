@@ -27,6 +27,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/internal/upstream"
 	"github.com/edgeproxy/edgeproxy/proxy/internal/web"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/rs/zerolog"
 )
 
@@ -37,7 +38,7 @@ type rig struct {
 	t           *testing.T
 	server      *web.Server
 	router      *route.Router
-	affinity    *route.Affinity
+	affinity    *affinity.Addresses
 	listener    *web.Listener
 	site        *web.Site
 	rested      chan struct{}
@@ -63,7 +64,7 @@ func answerOK(conn net.Conn, r *http.Request) {
 // inBubble runs a test with a rig whose service has these settings.
 func inBubble(t *testing.T, service mesh.Service, through string, test func(*rig)) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &rig{t: t, rested: make(chan struct{}), app: answerOK, affinity: route.NewAffinity(0, 0)}
+		r := &rig{t: t, rested: make(chan struct{}), app: answerOK, affinity: affinity.NewAddresses(0, 0)}
 		snap := mesh.NewSnapshot(mesh.POP{Node: "eu-1", Region: "eu"}, mesh.Rows{Backends: [][]any{{"a", "web", "eu", "192.0.2.1", int64(80), nil, nil, nil, nil, nil}}}, nil)
 		meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) { all[0].Through = through })
 		router := route.NewRouter(r.affinity)

@@ -15,5 +15,5 @@
 //
 // Package route gathers the facts for Choose, and meshwide.KeySharer sends the messages.
 //
-// cookie.go has the format of the cookie for sticky sessions.
+// addresses.go binds clients by their addresses, which each POP does by itself. cookie.go has the format of the cookie for sticky sessions.
 package affinity

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 const (
@@ -61,7 +61,7 @@ func (t *Tracker) TakeVisit(app string, client netip.Addr, isSecondBest bool, no
 		gap += HomeWait
 	}
 	for _, e := range t.Ejections() {
-		if e.Backend.App == app && e.visits.take(route.KeyOf("", client).Client, now.Sub(e.Since), gap) {
+		if e.Backend.App == app && e.visits.take(affinity.KeyOf("", client).Client, now.Sub(e.Since), gap) {
 			return e
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 	"github.com/edgeproxy/edgeproxy/proxy/outcome"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/edgeproxy/edgeproxy/proxy/route/outlier"
 )
 
@@ -34,7 +35,7 @@ func newPOP(change func(*mesh.Snapshot)) *pop {
 	if change != nil {
 		change(snap)
 	}
-	router := route.NewRouter(route.NewAffinity(time.Hour, 0))
+	router := route.NewRouter(affinity.NewAddresses(time.Hour, 0))
 	router.Update(snap, start)
 	return &pop{outlier.NewTracker(router), router, start}
 }

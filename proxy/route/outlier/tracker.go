@@ -20,6 +20,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 const (
@@ -96,7 +97,7 @@ func (t *Tracker) Compare(b *mesh.Backend, slot *route.Slot, cause Cause, now ti
 	if t.comparisonOf(slot) != nil || slot.IsOutlier() || !t.MayJudge(b, now) || !t.router.MayEjectOutlier(b, now) {
 		return
 	}
-	cause.Client = route.KeyOf("", cause.Client).Client
+	cause.Client = affinity.KeyOf("", cause.Client).Client
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	running := *t.running.Load()

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 	"github.com/edgeproxy/edgeproxy/proxy/route/permits"
 )
 
@@ -25,7 +26,8 @@ type rules struct {
 	successorKnowsNoPeer bool // instead of inheriting their reports
 }
 
-func TestLimitHoldsInAnyHistory(t *testing.T) {
+func TestSharesHoldInAnyHistory(t *testing.T) {
+	needs.Slow(t, needs.Landing)
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		if w := play(seed, rules{}); w.failure != "" {
 			t.Errorf("seed %d: %s\n%s", seed, w.failure, strings.Join(w.history, "\n"))
@@ -35,6 +37,7 @@ func TestLimitHoldsInAnyHistory(t *testing.T) {
 
 // The model must be able to fail, so it has to notice each rule of an upgrade that is left out.
 func TestModelNeedsEachRuleOfAnUpgrade(t *testing.T) {
+	needs.Slow(t, needs.Landing)
 	for _, r := range []rules{{oldProcessKeepsASlot: true}, {successorKnowsNoPeer: true}} {
 		seed := uint64(1)
 		for seed <= 100 && play(seed, r).failure == "" {

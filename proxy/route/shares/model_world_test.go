@@ -9,6 +9,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
@@ -137,7 +138,7 @@ func (w *world) waiting() (n int) {
 
 // start gives a POP a new process, which opens its streams a moment later.
 func (w *world) start(p *pop, inherited []reports.Report) {
-	pr := &process{router: route.NewRouter(route.NewAffinity(0, 1))}
+	pr := &process{router: route.NewRouter(affinity.NewAddresses(0, 1))}
 	pr.reporter.Divides.Store(true)
 	pr.router.Update(&mesh.Snapshot{Self: mesh.POP{Node: fmt.Sprint(p.index), Region: "eu"}, Backends: mesh.NewBackends(w.backends...)}, w.now)
 	for _, report := range inherited {
@@ -151,7 +152,7 @@ func (w *world) start(p *pop, inherited []reports.Report) {
 			w.breakStreams(p, other, w.between(0, 100*time.Millisecond)+2*w.streams[p.index][other.index].delay)
 		}
 	}
-	pr.router.Unheard().Await(peers, w.now)
+	pr.router.Unheard().Await(peers, w.now) // after a restart, a real POP waits for its first sync instead
 	p.newest = pr
 	p.incarnation++
 	for _, older := range p.older {

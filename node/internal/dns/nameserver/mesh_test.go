@@ -10,6 +10,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/rs/zerolog"
 	"go.uber.org/goleak"
 )
@@ -72,7 +73,7 @@ func full(b *mesh.Backend)     { b.HardLimit = 1 }
 
 // newFakeMesh returns a mesh as the POP sa-1 sees it.
 func newFakeMesh(roster Roster, backends ...mesh.Backend) *fakeMesh {
-	p := &fakeMesh{router: route.NewRouter(route.NewAffinity(time.Hour, 0)), random: 1}
+	p := &fakeMesh{router: route.NewRouter(affinity.NewAddresses(time.Hour, 0)), random: 1}
 	p.setBackends(backends...)
 	p.roster.Store(&roster)
 	return p

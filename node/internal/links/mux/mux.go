@@ -13,7 +13,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/backlog"
 	"github.com/edgeproxy/edgeproxy/proxy/dialer"
-	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/linkslots"
 	"github.com/rs/zerolog"
 	"golang.org/x/time/rate"
 )
@@ -33,7 +33,7 @@ type Config struct {
 	Gate func(id string) *backlog.Gate
 	// Admit takes a slot for a client, and returns the count that has it, or nil if the client needs none. If mayRefuse
 	// is set, it returns false for a backend that is full. It may wait for a part of timeout, and may be nil.
-	Admit func(id string, mayRefuse bool, timeout time.Duration) (*route.LinkCount, bool)
+	Admit func(id string, mayRefuse bool, timeout time.Duration) (*linkslots.Count, bool)
 	// Host serves one HTTP request of a peer, for which this POP takes the slot. ctx ends when the client has left. An
 	// error tells the peer that the response is incomplete. Host may be nil.
 	Host func(ctx context.Context, stream dialer.GuestStream) error

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/proxy/dialer"
-	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/linkslots"
 )
 
 // slotTimeout is the silence after which the clients of a link no longer count against hard limits.
@@ -15,7 +15,7 @@ const slotTimeout = 10 * time.Second
 
 // heldSlot is the slot of a client at its backend. While the client is in Mux.relayed, Mux.mu guards it.
 type heldSlot struct {
-	count  *route.LinkCount // nil if the client takes no slot
+	count  *linkslots.Count // nil if the client takes no slot
 	isHeld bool
 }
 

@@ -12,14 +12,14 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/proxy/dialer"
-	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/linkslots"
 )
 
 func TestFullBackendGetsNoEarlyData(t *testing.T) {
 	t.Parallel()
 	local, remote := pair(t, map[string]netip.AddrPort{"echo": listen(t, echo)})
-	var count route.LinkCount
-	remote.cfg.Admit = func(string, bool, time.Duration) (*route.LinkCount, bool) {
+	var count linkslots.Count
+	remote.cfg.Admit = func(string, bool, time.Duration) (*linkslots.Count, bool) {
 		return &count, count.Admit(1, func() int64 { return 0 })
 	}
 	first := dial(t, local, dialer.SlotPrefix+"echo")
@@ -69,7 +69,7 @@ func TestSlotsOfALostLink(t *testing.T) {
 					return conn, err
 				}
 				near, far := l.streams(t)
-				var count route.LinkCount
+				var count linkslots.Count
 				l.far.addRelayed(&clientConn{stream: far, slot: heldSlot{count: &count}}, destination{})
 				for i, p := range phases {
 					if isStalled.Store(p.isStalled); p.isRenewed {

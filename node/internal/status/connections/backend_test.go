@@ -9,13 +9,14 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/connections"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/rs/zerolog"
 )
 
 // TestLeftOutBackendAtPOP: --wait sees that such a backend is drained, with its connections, and never that it is up.
 func TestLeftOutBackendAtPOP(t *testing.T) {
 	snap := &mesh.Snapshot{Backends: mesh.NewBackends([]mesh.Backend{{ID: "drained", Healthy: true, Draining: true}, {ID: "enabled", Healthy: true}}...)}
-	router := route.NewRouter(route.NewAffinity(0, 0))
+	router := route.NewRouter(affinity.NewAddresses(0, 0))
 	router.Update(snap, time.Now())
 	router.Slots.Inherit("drained", 2)
 	router.Update(snap.Without(snap.Backends, func(*mesh.Backend) *mesh.FieldError { return &mesh.FieldError{Message: "no address"} }), time.Now())

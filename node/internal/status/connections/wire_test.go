@@ -20,6 +20,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/requestlog"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/rs/zerolog"
 )
 
@@ -42,7 +43,7 @@ func TestQuestionsKeepTheirReleasedBytes(t *testing.T) {
 	needs.Slow(t, needs.Landing)
 	ctx, e := t.Context(), &echo{sent: make(chan string, 100)}
 	e.exchange = questions.New(e)
-	router := route.NewRouter(route.NewAffinity(0, 0))
+	router := route.NewRouter(affinity.NewAddresses(0, 0))
 	router.Update(&mesh.Snapshot{Services: []mesh.Service{{App: "web"}}}, time.Now())
 	server := proxy.New(proxy.Config{Relay: proxy.Goroutines}, router, nil, zerolog.Nop())
 	describe := func(context.Context) api.POPTraffic { return api.POPTraffic{} }

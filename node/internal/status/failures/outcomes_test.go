@@ -16,6 +16,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/outcome"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 	"github.com/rs/zerolog"
 )
@@ -82,7 +83,7 @@ func TestScannersOfTheDefaultListenerAreNoClientsOfATarget(t *testing.T) {
 	}
 }
 
-func newRouter() *route.Router { return route.NewRouter(route.NewAffinity(time.Minute, 1)) }
+func newRouter() *route.Router { return route.NewRouter(affinity.NewAddresses(time.Minute, 1)) }
 
 func send(r report, pop string, seq uint64, sender, receiver *route.Router) reports.Report {
 	r.setNotes(sender)

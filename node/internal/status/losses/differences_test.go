@@ -7,10 +7,11 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 func TestServingBackendsAreCountedAsByANewMonitor(t *testing.T) {
-	router, now := route.NewRouter(route.NewAffinity(0, 0)), time.Now()
+	router, now := route.NewRouter(affinity.NewAddresses(0, 0)), time.Now()
 	followed := New(router, nil, nil)
 	for step := range meshtest.RandomSteps(t, 500) {
 		now = now.Add(time.Second)

@@ -18,6 +18,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/upgrade"
 	"github.com/edgeproxy/edgeproxy/proxy"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/rs/zerolog"
 )
 
@@ -36,7 +37,7 @@ func backends(disabled int) []mesh.Backend {
 }
 
 func newRouter() *route.Router {
-	r := route.NewRouter(route.NewAffinity(0, 0))
+	r := route.NewRouter(affinity.NewAddresses(0, 0))
 	r.Update(&mesh.Snapshot{Backends: mesh.NewBackends(backends(0)...)}, time.Now())
 	return r
 }
@@ -150,7 +151,7 @@ func TestBlame(t *testing.T) {
 		"add service wait crash to-next":                "",
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			s := scene{router: route.NewRouter(route.NewAffinity(0, 0))}
+			s := scene{router: route.NewRouter(affinity.NewAddresses(0, 0))}
 			m := losses.New(s.router, refused{}, s.history)
 			for step := range strings.FieldsSeq(script) {
 				s.play(step)
@@ -366,7 +367,7 @@ func TestChangeDuringEndEndsNoOtherConnections(t *testing.T) {
 		},
 		"a backend is added": {mesh.Snapshot{Services: ending}, mesh.Snapshot{Backends: mesh.NewBackends(backends(0)...), Services: ending}},
 	} {
-		router := route.NewRouter(route.NewAffinity(0, 0))
+		router := route.NewRouter(affinity.NewAddresses(0, 0))
 		router.Update(&test.before, time.Now())
 		open := slowServer{server{"b0"}, func() {
 			router.Update(&test.after, time.Now())

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/occupancy"
 	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
@@ -24,7 +25,7 @@ type appSums struct {
 	backends, up     int
 	asleep, starting int
 	connections      int64
-	streams          route.Streams
+	streams          occupancy.Streams
 }
 
 // apps collects the sums. Unlike the metrics of single backends, they exist however many backends

@@ -10,6 +10,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/occupancy"
 )
 
 // longQueue is how long a queue must last for a warning. Each burst makes a short one.
@@ -72,7 +73,7 @@ func streamsHoldSlots(v *view) (all []api.Warning) {
 	return all
 }
 
-func streamsWarning(snap *mesh.Snapshot, app string, o route.StreamSum) api.Warning {
+func streamsWarning(snap *mesh.Snapshot, app string, o occupancy.StreamSum) api.Warning {
 	text := fmt.Sprintf("%s: WebSockets and event streams hold %d of its %d slots; ", app, o.Streams, o.Slots)
 	if hasOption(snap, app, func(s mesh.Service) bool { return s.FreeStreams }) {
 		return api.Warning{App: app, Command: "edgeproxy backend list",

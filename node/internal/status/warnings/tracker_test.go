@@ -24,6 +24,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/status/failures"
 	"github.com/edgeproxy/edgeproxy/proxy/outcome"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/rs/zerolog"
 )
 
@@ -84,7 +85,7 @@ func twoPOPs() (us, eu *fakePOP) {
 	us, eu = &fakePOP{self: member("us")}, &fakePOP{self: member("eu")}
 	us.peer, eu.peer = eu, us
 	for _, p := range []*fakePOP{us, eu} {
-		p.third, p.router = member("za"), route.NewRouter(route.NewAffinity(0, 0))
+		p.third, p.router = member("za"), route.NewRouter(affinity.NewAddresses(0, 0))
 		p.tracker = NewTracker(Parts{Self: p.self.Name, Router: p.router, Mesh: p, Health: p, Readiness: p, Outcomes: p, POP: p}, p, zerolog.New(&p.log))
 	}
 	return us, eu

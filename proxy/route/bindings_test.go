@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 func TestOnlyAFaultIsALoss(t *testing.T) {
@@ -21,7 +23,7 @@ func TestOnlyAFaultIsALoss(t *testing.T) {
 
 func TestOnlyAConnectionToTheBoundBackendRenews(t *testing.T) {
 	for backend, want := range map[string]string{"new": "new", "old": ""} {
-		a, k := NewAffinity(time.Minute, 0), KeyOf("web", client)
+		a, k := affinity.NewAddresses(time.Minute, 0), affinity.KeyOf("web", client)
 		a.Put(k, "new", noon)
 		a.Renew(k, backend, noon.Add(50*time.Second))
 		if got, _ := a.Get(k, noon.Add(100*time.Second)); got != want {
@@ -31,7 +33,7 @@ func TestOnlyAConnectionToTheBoundBackendRenews(t *testing.T) {
 }
 
 func TestLateRenewalShortensNoBinding(t *testing.T) {
-	a, k := NewAffinity(time.Minute, 0), KeyOf("web", client)
+	a, k := affinity.NewAddresses(time.Minute, 0), affinity.KeyOf("web", client)
 	a.Put(k, "web-1", noon)
 	a.Renew(k, "web-1", noon.Add(-time.Minute))
 	if _, ok := a.Get(k, noon); !ok {

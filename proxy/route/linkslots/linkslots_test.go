@@ -1,4 +1,4 @@
-package route_test
+package linkslots_test
 
 import (
 	"sync"
@@ -6,12 +6,12 @@ import (
 	"testing"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/linkslots"
 )
 
 func TestLinksAndPicksNeverShareASlot(t *testing.T) {
 	const limit = 3
-	var count route.LinkCount
+	var count linkslots.Count
 	var own, admitted atomic.Int64
 	use := func() {
 		if n := admitted.Add(1); n > limit {
@@ -61,7 +61,7 @@ func TestHowLongAnAnswerApplies(t *testing.T) {
 		{"a connection ended while it was on its way", 150, 200, at(200).UnixNano(), false},
 		{"the clock was set back", 0, -5000, 0, false},
 	} {
-		var a route.LinkAnswer
+		var a linkslots.Answer
 		a.Outdate(at(c.freed))
 		a.Record(at(100), at(200))
 		if got := a.Applies(c.fullSince, at(c.now)); got != c.want {

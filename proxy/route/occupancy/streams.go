@@ -1,7 +1,11 @@
-package route
+package occupancy
 
-// This file counts the WebSockets and event streams at backends that have a hard limit, and judges whether
-// they leave too few slots for other requests. It also describes crowded backends. Each Slot keeps its counts.
+import (
+	"fmt"
+	"sync/atomic"
+
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
+)
 
 // Streams counts the open streams of one backend. Its JSON passes between processes of different versions.
 type Streams struct {
@@ -32,4 +36,25 @@ func (s StreamSum) BlamesStreams(requestsWait bool) bool {
 		quarters = 1
 	}
 	return s.Slots > 0 && 4*s.Streams >= quarters*s.Slots
+}
+
+// StreamCounter holds Streams. It is safe for concurrent use.
+type StreamCounter struct{ held, free atomic.Int64 }
+
+// Load returns the counts.
+func (c *StreamCounter) Load() Streams { return Streams{Held: c.held.Load(), Free: c.free.Load()} }
+
+// Add adds a change to the counts.
+func (c *StreamCounter) Add(delta Streams) {
+	c.held.Add(delta.Held)
+	c.free.Add(delta.Free)
+}
+
+// Text returns the form of the counts in a report.
+func (s Streams) Text() string { return fmt.Sprint(s.Held, s.Free) }
+
+// ParseStreams is the reverse of Text. It returns false if the text is invalid.
+func ParseStreams(text string) (s Streams, isValid bool) {
+	_, err := fmt.Sscan(text, &s.Held, &s.Free)
+	return s, err == nil && min(s.Held, s.Free) >= 0 && max(s.Held, s.Free) <= reports.MaxConnections
 }

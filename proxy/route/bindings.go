@@ -6,37 +6,22 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
+// Key is the client and the app of a binding.
+type Key = affinity.ClientKey
+
+// Bindings remember which backend a client had. Implementations are safe for
+// concurrent use and do not block: both are called for every connection.
+type Bindings interface {
+	// Get returns the backend that the key is bound to and that has not expired at now.
+	Get(k Key, now time.Time) (backend string, ok bool)
+	// Put binds the key, or renews its binding, as of now.
+	Put(k Key, backend string, now time.Time)
+	// Len returns the number of bindings.
+	Len() int
+}
+
 // A client loses its backend if that is ejected, down or disabled. It then stays at its new one, because each move can
-// cost a session. It returns only if it has to wait there. All this needs the router's bindings to be an Affinity.
-
-// loss is the first backend that an address has lost, so that a rolling restart can end with the old distribution.
-// The next loss replaces one that is still away, because a deploy may have removed it.
-type loss struct {
-	backend string
-	at      time.Time
-}
-
-// Lost returns the backend to which the key can return and the time of its loss, or "".
-func (a *Affinity) Lost(k Key, now time.Time) (backend string, at time.Time) {
-	s := a.shard(k)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if l := s.bindings[k].lost; l != nil && now.Sub(l.at) < affinity.LostCookieTTL {
-		return l.backend, l.at
-	}
-	return "", time.Time{}
-}
-
-// SetLost sets the result of Lost. The key forgets it when its binding expires or leads to that backend.
-func (a *Affinity) SetLost(k Key, backend string, at time.Time) {
-	s := a.shard(k)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if b, ok := s.bindings[k]; ok && b.backend != backend {
-		b.lost = &loss{backend, at}
-		s.bindings[k] = b
-	}
-}
+// cost a session. It returns only if it has to wait there. All this needs the router's bindings to be an affinity.Addresses.
 
 // bindAddress binds an address to the chosen backend, and notes if it has lost another one.
 func (r *Router) bindAddress(k Key, c Choice, now time.Time) {
@@ -45,7 +30,7 @@ func (r *Router) bindAddress(k Key, c Choice, now time.Time) {
 		return
 	}
 	mayMove := c.Reason != ReasonAffinity // or a late response would undo a move
-	left := r.affinity.put(k, c.Backend.ID, mayMove, now)
+	left := r.affinity.Move(k, c.Backend.ID, mayMove, now)
 	works := func(id string) bool { return r.table.Load().target(id).works(now) }
 	if left != "" && !works(left) && !works(r.lostBy(k, now)) {
 		r.affinity.SetLost(k, left, now)
