@@ -190,7 +190,8 @@ func (s *addressShard) evictLocked() {
 		if looked == 0 || b.lastSeen < last {
 			oldest, last = k, b.lastSeen
 		}
-		if looked++; looked == 8 {
+		looked++
+		if looked == 8 {
 			break
 		}
 	}
