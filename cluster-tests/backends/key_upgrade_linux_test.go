@@ -1,6 +1,11 @@
 package backends
 
 import (
+	"bufio"
+	"fmt"
+	"net"
+	"net/http"
+	"syscall"
 	"testing"
 	"time"
 
@@ -45,4 +50,63 @@ func TestUpgradedPOPAwaitsNoKeysOfADeadPeer(t *testing.T) {
 	if waited := time.Since(began); waited > 4*time.Second { // the wait for keys has 10 s
 		t.Errorf("a new key has waited %s", waited)
 	}
+}
+
+// TestOldProcessAsksForUnknownKeys: requests begin before an upgrade, so the old process serves them. They name their keys
+// after it, when that process hears no other POP.
+func TestOldProcessAsksForUnknownKeys(t *testing.T) {
+	needs.Declare(t, needs.Root, needs.Quiet) // clients wait for at most 2 s for a silent successor
+	m := planKeyMesh(t, 2)
+	m.start(t, 2)
+	s := m.addService(t, "shop", "header:Session", "--http")
+	s.addBackends(t, "shop", 1, 3)
+	upgraded, other := m.POPs[0], m.POPs[1]
+	known := map[string]net.Conn{}
+	for _, value := range newSecrets() {
+		known[value] = s.beginRequest(t, upgraded)
+	}
+	first, last := s.beginRequest(t, upgraded), s.beginRequest(t, upgraded)
+	s.backendOf(t, upgraded, "") // the POP has accepted the connections before this one
+	upgraded.Upgrade(t)
+
+	for value, conn := range known {
+		var assigned sessions
+		expectNewKeys(t, m.POPs, 1, func() { assigned = s.assign(t, other, []string{value}) })
+		if got, want := endRequest(t, conn, value), assigned.backends[value]; got != want {
+			t.Fatalf("the old process sends a key of %s to %s", want, got)
+		}
+	}
+	expectNewKeys(t, m.POPs, 1, func() { endRequest(t, first, newSecret()) })
+
+	if err := syscall.Kill(upgraded.PID, syscall.SIGKILL); err != nil {
+		t.Fatal(err)
+	}
+	endRequest(t, last, newSecret())
+}
+
+// beginRequest sends the first lines of a request.
+func (s *keyedService) beginRequest(t *testing.T, p *harness.POP) net.Conn {
+	conn, err := net.Dial("tcp", s.addrAt(p))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	fmt.Fprint(conn, "GET / HTTP/1.1\r\nHost: shop\r\n")
+	return conn
+}
+
+// endRequest ends the request of beginRequest with a key, and returns the backend that responds.
+func endRequest(t *testing.T, conn net.Conn, value string) (backend string) {
+	t.Helper()
+	conn.SetDeadline(time.Now().Add(harness.WaitTimeout))
+	fmt.Fprintf(conn, "Session: %s\r\n\r\n", value)
+	res, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer res.Body.Close()
+	if res.StatusCode != http.StatusOK {
+		t.Fatalf("the old process responds with %s", res.Status)
+	}
+	return res.Header.Get("Server")
 }

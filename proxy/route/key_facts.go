@@ -104,9 +104,11 @@ func (k *keySearch) remembered() string {
 	return target.Backend.ID
 }
 
-// awaitsTable reports whether the key may have a binding that this starting POP has yet to get.
+// awaitsTable reports whether the key may have a binding that this process has yet to get: from the other POPs if it
+// starts, or from its successor in an upgrade.
 func (k *keySearch) awaitsTable() bool {
-	return k.bound == "" && !k.asked.SkipsNews && k.source != nil && k.keys.Keeps(k.key.Service) && k.source.AwaitsSessions()
+	mayWait := k.bound == "" && !k.asked.SkipsNews && k.source != nil && k.keys.Keeps(k.key.Service)
+	return mayWait && (k.source.AwaitsSessions() || k.keys.AwaitsLookup(k.key, k.options.now))
 }
 
 // awaitsBackend reports whether the client waits for its key's backend, whose row, address or first verdict is late

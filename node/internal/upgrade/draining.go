@@ -14,6 +14,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/sys"
 	"github.com/edgeproxy/edgeproxy/mesh/wake"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
+	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 )
 
 // This file counts the connections of the older processes of a POP, which drain after an
@@ -47,6 +48,9 @@ const (
 type DrainingProcesses struct {
 	bindings DrainingBindings // gets the messages of SendClients and SendKeys
 	router   *route.Router    // see UseRouter
+
+	keys      *affinity.Table // set by UseKeys, as the next one
+	readiness KeyReadiness
 
 	mu      sync.Mutex
 	slots   *route.Slots // set by Start
@@ -114,6 +118,9 @@ func (p *DrainingProcesses) read(conn net.Conn, older *process) {
 			}
 			if m.Keys != nil {
 				p.bindings.AdoptKeys(m.Keys, lastReport)
+			}
+			if m.Lookup != nil {
+				p.answerLookup(conn, m.Lookup)
 			}
 		case err == nil:
 			continue // not a report

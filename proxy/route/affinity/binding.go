@@ -2,10 +2,10 @@ package affinity
 
 import "time"
 
-// Key is the key of a session at one service.
+// Key is the key of a session at one service. Its JSON passes between processes of different versions.
 type Key struct {
-	Service string
-	Hash    uint64
+	Service string `json:"service"`
+	Hash    uint64 `json:"hash"`
 }
 
 // Binding is the register of one key.

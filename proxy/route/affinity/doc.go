@@ -13,7 +13,8 @@
 // A key can be a secret, so only its hash gets here. A new key's backend follows from that hash, so POPs agree without
 // a message. The binding then keeps the key there when backends or loads change. It is a last-writer-wins register, see Merge.
 //
-// Package route gathers the facts for Choose, and meshwide.KeySharer sends the messages.
+// Package route gathers the facts for Choose, and meshwide.KeySharer sends the messages. The old process of an upgrade
+// gets none, so it asks its successor about unknown keys (Lookup).
 //
 // addresses.go binds clients by their addresses, which each POP does by itself. cookie.go has the format of the cookie for sticky sessions.
 package affinity

@@ -5,6 +5,7 @@ import (
 	"iter"
 	"maps"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -32,6 +33,7 @@ type Table struct {
 	maxPerShard int
 	shards      []shard
 	news        news
+	lookup      atomic.Pointer[Lookup] // nil before BeginLookup
 }
 
 type shard struct {
