@@ -115,11 +115,13 @@ func (b *borrowing) end() Ask {
 }
 
 // isNews reports whether the lender must have an ask now. A changed need can wait while half of the reserve is left.
+// If slots are scarce, the end of a connection cannot wait, because the lender would go on reporting a full backend.
 func (b *borrowing) isNews(a Ask) bool {
 	last := b.asked
 	runsShort := 2*a.Need > a.Held+last.Need || last.Need > last.Held
 	isSameLease := a.Term == last.Term && a.Ack == last.Ack && a.Held == last.Held && a.WantsReserve == last.WantsReserve
-	return !isSameLease || a != last && runsShort
+	freesScarceSlot := b.grant.IsTight && a.Open < last.Open
+	return !isSameLease || freesScarceSlot || a != last && runsShort
 }
 
 // apply takes a grant of the lender, unless it is outdated.

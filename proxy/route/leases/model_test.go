@@ -32,6 +32,7 @@ type world struct {
 	inFlight  []flight
 	lostAt    map[[2]string]time.Time
 	cut       [2]string // two POPs that lose all messages to each other
+	isLAN     bool      // each message arrives at the next step
 }
 
 type flight struct {
@@ -109,6 +110,10 @@ func (w *world) find(name string) *pop {
 func (w *world) lender() *pop { return w.find(w.pops[0].exchange.Lender("eu")) }
 
 func (w *world) send(from string, m leases.Outgoing) {
+	if w.isLAN {
+		w.inFlight = append(w.inFlight, flight{from, m.To, m.Encode(), w.now})
+		return
+	}
 	pair := [2]string{min(from, m.To), max(from, m.To)}
 	if pair == w.cut {
 		return
