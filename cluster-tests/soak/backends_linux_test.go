@@ -6,18 +6,19 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"net"
 	"net/http"
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
+	"golang.org/x/sys/unix"
 )
 
-// backend is a web server with an agent. Only those of the app jobs sleep.
+// backend is a web server with an agent.
 type backend struct {
 	*harness.Sleeper
 	soak       *soak
@@ -35,15 +36,25 @@ type backend struct {
 type request struct {
 	pops    []string // the client's POP, and the one that has connected to the backend
 	picker  string   // the one of them that has taken the slot
+	sent    string   // the time of day; a request from before an upgrade has come through the old process
 	arrived time.Time
-	closed  atomic.Pointer[time.Time] // when its connection ended, if that was before the response
+	conn    *net.TCPConn
 }
 
-func (r *request) String() string { return fmt.Sprint(clock(r.arrived), " by ", r.pops) }
+func (r *request) String() string {
+	return fmt.Sprintf("\n  a slot of %s since %s, for a client of %s since %s", r.picker, clock(r.arrived), r.pops[0], r.sent)
+}
 
-func (r *request) wasClosedBy(t time.Time) bool {
-	closed := r.closed.Load()
-	return closed != nil && closed.Before(t)
+// isClosed reports whether the request's connection has ended. It asks the kernel, because the server notices that later.
+func (r *request) isClosed() bool {
+	isOpen := false
+	if raw, err := r.conn.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { // it fails if the server has closed the connection
+			info, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO)
+			isOpen = err == nil && info.State == unix.BPF_TCP_ESTABLISHED
+		})
+	}
+	return !isOpen
 }
 
 // addBackend starts a backend and its agent, which prefers the POPs of its region.
@@ -61,8 +72,8 @@ func (s *soak) addBackend(a *app, region string, agentFlags ...string) {
 		}
 	}
 	b.agentFlags = append(agentFlags, "--app", a.name, "--region", region, "--addr", b.Addr, "--pop", strings.Join(append(near, far...), ","))
-	if a == jobs {
-		b.agentFlags = append(b.agentFlags, "--start", b.StartCommand(), "--stop", b.StopCommand(), "--sleep-after", "1s")
+	if a.sleeps {
+		b.agentFlags = append(b.agentFlags, "--start", b.StartCommand(), "--stop", b.StopCommand(), "--sleep-after", sleepAfter.String())
 	}
 	b.startServer()
 	b.startAgent()
@@ -71,7 +82,7 @@ func (s *soak) addBackend(a *app, region string, agentFlags ...string) {
 
 // startServer starts the server, unless that is left to its agent.
 func (b *backend) startServer() {
-	if b.app == jobs {
+	if b.app.sleeps {
 		return
 	}
 	if err := b.Start(); err != nil {
@@ -93,9 +104,11 @@ func (b *backend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(io.Discard, r.Body) // only then does the server notice the end of the connection
 	query := r.URL.Query()
 	if r.Method == http.MethodPost && b.soak.journal.addPOST(query.Get("id")) {
-		b.soak.journal.add(finding{counter: doubledPOSTs, at: time.Now(), text: fmt.Sprintf("%s got %s, which had run before", b.ID, r.URL)})
+		b.soak.journal.add(finding{counter: doubledPOSTs, subject: b.ID, at: time.Now(), text: fmt.Sprintf("%s got %s, which had run before", b.ID, r.URL)})
 	}
-	req := b.admit(query.Get("pop"), b.soak.popAt(r.RemoteAddr))
+	req := &request{pops: []string{query.Get("pop"), b.soak.popAt(r.RemoteAddr)}, sent: query.Get("sent"), conn: harness.ConnOf(r)}
+	b.admit(req)
+	b.noteFallback(req)
 	defer b.release(req) // the server sends the response after this, so the POP still holds the slot
 
 	w.Header().Set("Server", b.ID)
@@ -105,9 +118,7 @@ func (b *backend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.(http.Flusher).Flush()
 	}
 	work, _ := time.ParseDuration(query.Get("work")) // the clients send valid ones
-	if !pause(r.Context(), work) {
-		req.closed.Store(new(time.Now()))
-	}
+	pause(r.Context(), work)
 	if b.app != chat && rand.IntN(100) == 0 { // this tempts the POP to repeat the request
 		b.soak.journal.count("dropped requests")
 		panic(http.ErrAbortHandler)
@@ -115,21 +126,23 @@ func (b *backend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // admit counts a request until release, and notes it if it passes the limit.
-func (b *backend) admit(clientPOP, lastPOP string) *request {
+func (b *backend) admit(r *request) {
 	j := b.soak.journal
+	clientPOP, lastPOP := r.pops[0], r.pops[1]
 	if clientPOP != lastPOP {
 		j.count("requests for " + b.app.name + " through a second POP")
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	r := &request{pops: []string{clientPOP, lastPOP}, picker: lastPOP, arrived: time.Now()}
+	r.picker, r.arrived = lastPOP, time.Now()
 	if b.isPrivate { // the last POP is only a gateway
 		r.picker = clientPOP
 	}
-	b.open = append(b.open, r)
 	if b.app.hard == 0 {
-		return r
+		b.open = append(b.open, r)
+		return
 	}
+	b.open = append(slices.DeleteFunc(b.open, (*request).isClosed), r)
 	j.count(passedLimits.total)
 	if len(b.open) == b.app.hard {
 		j.count("requests that filled a backend of " + b.app.name)
@@ -137,9 +150,21 @@ func (b *backend) admit(clientPOP, lastPOP string) *request {
 	if len(b.open) > b.app.hard {
 		open := slices.Clone(b.open)
 		text := fmt.Sprintf("%s has the limit %d, and had %d requests: %v", b.ID, b.app.hard, len(open), open)
-		j.add(finding{passedLimits, r.arrived, text, func(h history) string { return h.excuseLoad(b, r.arrived, open) }})
+		j.add(finding{passedLimits, b.ID, r.arrived, text, func(h history) string { return h.allowLoad(b, open) }})
 	}
-	return r
+}
+
+// noteFallback notes a request for model that has come to the fallback.
+func (b *backend) noteFallback(r *request) {
+	j := b.soak.journal
+	if b.app == model || b.app == spare {
+		j.count(fallbacks.total)
+	}
+	if b.app == spare {
+		j.count("requests that the fallback served")
+		text := fmt.Sprintf("%s got a request for model: %v", b.ID, r)
+		j.add(finding{fallbacks, b.ID, r.arrived, text, func(h history) string { return h.allowFallback(b.soak.backendOf(model), r) }})
+	}
 }
 
 func (b *backend) release(r *request) {
@@ -151,16 +176,21 @@ func (b *backend) release(r *request) {
 func (b *backend) openRequests() []*request {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return slices.Clone(b.open)
+	return slices.DeleteFunc(slices.Clone(b.open), (*request).isClosed)
 }
 
 func (b *backend) noteStopCommand() {
 	now := time.Now()
 	b.soak.journal.count(stoppedJobs.total)
 	for _, job := range b.openRequests() {
-		text := fmt.Sprintf("%s was stopped during the job of %v", b.ID, job)
-		b.soak.journal.add(finding{stoppedJobs, now, text, func(h history) string { return h.excuseStop(job, now) }})
+		text := fmt.Sprintf("%s was stopped during a job: %v", b.ID, job)
+		b.soak.journal.add(finding{stoppedJobs, b.ID, now, text, func(h history) string { return h.allowStop(job, now) }})
 	}
+}
+
+// backendOf returns the first backend of an app.
+func (s *soak) backendOf(a *app) *backend {
+	return s.backends[slices.IndexFunc(s.backends, func(b *backend) bool { return b.app == a })]
 }
 
 // popAt returns the name of the POP that has the address of a connection's end. Only POPs connect to the backends.

@@ -13,7 +13,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
@@ -33,10 +32,14 @@ func (s *soak) withTraffic(play func()) {
 			})
 		}
 	}
-	repeat(6, time.Second, func() { s.runRoom(ctx) })
-	repeat(7, 500*time.Millisecond, func() { s.visit(orders, http.MethodPost, rand.N(2*time.Second)) })
-	repeat(9, 300*time.Millisecond, func() { s.visit(shop, http.MethodPost, rand.N(3*time.Second)) })
-	repeat(6, 300*time.Millisecond, func() { s.visit(shop, http.MethodGet, rand.N(2*time.Second)) })
+	repeat(6, time.Second, func() { s.runRoom(ctx, time.Minute+rand.N(time.Minute), 3) })
+	repeat(15, time.Second, func() { s.runRoom(ctx, inviteTime+time.Second, 1) }) // some open in each handover
+	repeat(7, 500*time.Millisecond, func() { s.visit(s.anyPOP(), orders, http.MethodPost, rand.N(2*time.Second)) })
+	repeat(9, 300*time.Millisecond, func() { s.visit(s.anyPOP(), shop, http.MethodPost, rand.N(3*time.Second)) })
+	repeat(6, 300*time.Millisecond, func() { s.visit(s.anyPOP(), shop, http.MethodGet, rand.N(2*time.Second)) })
+	repeat(12, 300*time.Millisecond, func() { s.visit(s.anyPOP(), builds, http.MethodPost, rand.N(time.Second)) })
+	repeat(13, time.Second, func() { s.visit(s.anyPOP(), db, http.MethodPost, 5*time.Second+rand.N(15*time.Second)) })
+	repeat(1, 5*time.Second, func() { s.visit(s.anyPOP(), model, http.MethodPost, rand.N(3*time.Second)) })
 	repeat(1, 5*time.Second, s.sendJobs) // some come just as a backend falls asleep
 	repeat(1, 2*time.Second, func() { s.writeRow(ctx) })
 	repeat(1, 2*time.Second, s.lookForLease)
@@ -52,12 +55,18 @@ func (s *soak) send(ctx context.Context, p *pop, a *app, method, query string) (
 	if method == http.MethodPost && rand.IntN(2) == 0 { // one without a body is easier to repeat
 		body = strings.NewReader("order")
 	}
-	url := fmt.Sprintf("http://%s:%d/?pop=%s&id=%s&%s", p.host, a.port, p.name, cryptorand.Text(), query)
+	sent := time.Now()
+	url := fmt.Sprintf("http://%s:%d/?pop=%s&id=%s&sent=%s&%s", p.host, a.port, p.name, cryptorand.Text(), clock(sent), query)
 	req, err := http.NewRequestWithContext(ctx, method, url, body)
 	if err != nil {
 		return nil, err
 	}
 	res, err := harness.HTTPClient.Do(req)
+	s.journal.count(lostClients.total)
+	if err != nil && ctx.Err() == nil {
+		failed := time.Now()
+		s.journal.add(finding{lostClients, p.name, failed, err.Error(), func(h history) string { return h.allowLostClient(p.name, sent, failed) }})
+	}
 	if err == nil && res.StatusCode != http.StatusOK {
 		res.Body.Close()
 		return nil, fmt.Errorf("%s at %s: %s", a.name, p.name, res.Status)
@@ -65,9 +74,18 @@ func (s *soak) send(ctx context.Context, p *pop, a *app, method, query string) (
 	return res, err
 }
 
-// visit sends a request to any POP. It may fail, because that POP may be down, or the queue too long.
-func (s *soak) visit(a *app, method string, work time.Duration) {
-	res, err := s.send(s.t.Context(), s.anyPOP(), a, method, fmt.Sprintf("work=%dms", work.Milliseconds()))
+// serverOf sends a short request, and returns the ID of the backend that has served it.
+func (s *soak) serverOf(p *pop, a *app) (string, error) {
+	res, err := s.send(s.t.Context(), p, a, http.MethodGet, "work=0s")
+	if err != nil {
+		return "", err
+	}
+	return res.Header.Get("Server"), res.Body.Close()
+}
+
+// visit sends a request. It may fail, because the POP may be down, or the queue too long.
+func (s *soak) visit(p *pop, a *app, method string, work time.Duration) {
+	res, err := s.send(s.t.Context(), p, a, method, fmt.Sprintf("work=%dms", work.Milliseconds()))
 	if err != nil {
 		s.journal.count("requests for " + a.name + " that failed")
 		return
@@ -85,7 +103,7 @@ func (s *soak) sendJobs() {
 		if rand.IntN(15) == 0 {
 			work = 15 * time.Second
 		}
-		burst.Go(func() { s.visit(jobs, http.MethodPost, work) })
+		burst.Go(func() { s.visit(s.anyPOP(), jobs, http.MethodPost, work) })
 	}
 	burst.Wait()
 }
@@ -98,20 +116,14 @@ func (s *soak) lookForLease() {
 	}
 }
 
-// probe notes when a POP stalls, and which POPs it lists as failed. It also notices a stall of this process, which
-// carries the packets between the POPs. A POP that does not run refuses at once, which is no stall.
+// probe notes when a POP stalls for so long that the others give it up as a lender. It also notices a stall of this
+// process, which carries the packets between the POPs. A POP that does not run refuses at once, which is no stall.
 func (s *soak) probe(ctx context.Context, p *pop) {
+	const stallTime = 1500 * time.Millisecond
 	for last := time.Now(); pause(ctx, 200*time.Millisecond); last = time.Now() {
-		members, _ := harness.GetJSON[[]api.Member](p.POP, "members") // none after an error
-		if gap := time.Since(last); gap > stallTime {
-			s.journal.addPeriod(stall, p.name, last)
-			s.journal.addPeriod(lenderChange, p.region, last)
-			s.logf("  %s has stalled for %.1f s", p.name, gap.Seconds())
-		}
-		for _, m := range members {
-			if m.Status == "failed" {
-				s.journal.addPeriod(listedFailed, m.Name, last)
-			}
+		_, _ = p.Request(http.MethodGet, "/health", "") // only the time matters
+		if time.Since(last) > stallTime {
+			s.journal.addStall(p.name, last)
 		}
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"testing"
 	"text/tabwriter"
 	"time"
 
@@ -23,27 +22,53 @@ var (
 	splitRooms   = counter{"split rooms", "joins of rooms"}
 	passedLimits = counter{"passed limits", "requests under a limit"}
 	stoppedJobs  = counter{"stopped jobs", "stop commands"}
+	fallbacks    = counter{"fallbacks", "requests for model at backends"}
+	lostClients  = counter{"lost clients", "requests at POPs"}
+	failedChecks = counter{"failed checks", "checks of faults"}
 	leaks        = counter{"leaks", "checks at rest"}
-	counters     = []counter{lostWrites, doubledPOSTs, splitRooms, passedLimits, stoppedJobs, leaks}
+	counters     = []counter{lostWrites, doubledPOSTs, splitRooms, passedLimits, stoppedJobs, fallbacks, lostClients, failedChecks, leaks}
 )
+
+// allowances has all that the rules of each counter can return, so that the table also shows the unused ones.
+var allowances = map[counter][]string{
+	splitRooms:   {byPartition, byOldRow},
+	passedLimits: {bySide, byFrozenSide, byLender, byUpgraded},
+	stoppedJobs:  {byDeadPOP, byCutOffPOP},
+	fallbacks:    {byOutage, byPartition},
+	lostClients:  {byDeadPOP},
+}
 
 // features has the totals that show that the traffic has used each feature.
 var features = []string{
 	lostWrites.total, doubledPOSTs.total, splitRooms.total, stoppedJobs.total,
 	"moves of rooms", "waits for a lease", "dropped requests",
 	"requests that filled a backend of orders", "requests that filled a backend of shop", "requests that filled a backend of jobs",
+	"requests that filled a backend of builds", "requests that filled a backend of db", "requests that the fallback served",
 	"requests for chat through a second POP", "requests for shop through a second POP", "requests for jobs through a second POP",
 }
 
 // finding is one case of a counter.
 type finding struct {
 	counter counter
+	subject string // findings with one subject that follow each other closely probably have one cause
 	at      time.Time
 	text    string
-	// excuse returns the reason for which the manual allows the case, or "". It is called at rest, when the history is
+	// allowance returns the name of the allowance for the case, or "". It is called at rest, when the history is
 	// complete. If it is nil, nothing allows the case.
-	excuse func(history) string
+	allowance func(history) string
 }
+
+func (f finding) String() string {
+	return fmt.Sprintf("%s: at %s, %s", f.counter.name, clock(f.at), f.text)
+}
+
+// event is a line of the soak's log.
+type event struct {
+	at   time.Time
+	text string
+}
+
+func (e event) String() string { return clock(e.at) + " " + e.text }
 
 // journal collects what the clients, the backends and the nemesis see. It is safe for concurrent use.
 type journal struct {
@@ -53,8 +78,9 @@ type journal struct {
 	totals   map[string]int
 	posts    map[string]bool // the IDs that have reached a backend
 	history  history
+	events   []event
 	pending  []finding                  // not judged yet
-	verdicts map[counter]map[string]int // the number of findings by excuse
+	verdicts map[counter]map[string]int // the number of findings by allowance
 }
 
 func newJournal() *journal {
@@ -93,29 +119,69 @@ func (j *journal) addPOST(id string) (isDoubled bool) {
 	return isDoubled
 }
 
-// addPeriod notes that a condition has held from a time until now.
-func (j *journal) addPeriod(c condition, subject string, from time.Time) {
+// begin notes a period that lasts from now until end is called.
+func (j *journal) begin(p period) (end func()) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.history = append(j.history, period{c, subject, from, time.Now()})
+	p.from = time.Now()
+	p.to = p.from.Add(24 * time.Hour) // a fatal error can leave it open
+	i := len(j.history)
+	j.history = append(j.history, p)
+	return func() {
+		j.mu.Lock()
+		defer j.mu.Unlock()
+		j.history[i].to = time.Now()
+	}
 }
 
-// judge counts the pending findings, and fails the test for each that has no excuse. It prints the first of each counter.
-func (j *journal) judge(t *testing.T) {
-	const mostPrinted = 20
+// addStall notes that a POP has stalled from a time until now.
+func (j *journal) addStall(pop string, from time.Time) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.history = append(j.history, period{condition: stalled, subject: pop, from: from, to: time.Now()})
+	j.totals["stalls of POPs"]++
+}
+
+func (j *journal) addEvent(e event) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.events = append(j.events, e)
+}
+
+// eventsAround returns the lines of the log that can explain a finding, and the stalls just before it.
+func (j *journal) eventsAround(at time.Time) string {
+	const before, after = 30 * time.Second, 3 * time.Second
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	var text strings.Builder
+	for _, e := range j.events {
+		if e.at.After(at.Add(-before)) && e.at.Before(at.Add(after)) {
+			fmt.Fprintln(&text, " ", e)
+		}
+	}
+	for _, stall := range j.history.find(stalled, at, lenderTime) {
+		fmt.Fprintf(&text, "  %s %s stalls for %.1f s\n", clock(stall.from), stall.subject, stall.to.Sub(stall.from).Seconds())
+	}
+	return text.String()
+}
+
+// judge counts the pending findings, and returns those that nothing allows, in the order of their times.
+func (j *journal) judge() (forbidden []finding) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	for _, f := range j.pending {
-		excuse := ""
-		if f.excuse != nil {
-			excuse = f.excuse(j.history)
+		allowance := ""
+		if f.allowance != nil {
+			allowance = f.allowance(j.history)
 		}
-		j.verdicts[f.counter][excuse]++
-		if excuse == "" && j.verdicts[f.counter][""] <= mostPrinted {
-			t.Errorf("%s: at %s, %s", f.counter.name, clock(f.at), f.text)
+		j.verdicts[f.counter][allowance]++
+		if allowance == "" {
+			forbidden = append(forbidden, f)
 		}
 	}
 	j.pending = nil
+	slices.SortFunc(forbidden, func(a, b finding) int { return a.at.Compare(b.at) })
+	return forbidden
 }
 
 // progress returns the forbidden cases and the totals so far, in one line.
@@ -129,19 +195,17 @@ func (j *journal) progress() string {
 	return strings.Join(parts, ", ")
 }
 
-// report returns the table of the counters, the other totals, and for how much of the time the widest excuses applied.
+// report returns the table of the counters, the other totals, and for how much of the time the mesh was partitioned.
 func (j *journal) report() string {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	var text strings.Builder
 	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "\nCOUNTER\tFORBIDDEN\tOF\tALLOWED BY THE MANUAL")
+	fmt.Fprintln(table, "\nCOUNTER\tFORBIDDEN\tOF\tALLOWED BY THE DESIGN")
 	for _, c := range counters {
 		var allowed []string
-		for _, excuse := range harness.SortedKeys(j.verdicts[c]) {
-			if excuse != "" {
-				allowed = append(allowed, fmt.Sprintf("%d (%s)", j.verdicts[c][excuse], excuse))
-			}
+		for _, allowance := range allowances[c] {
+			allowed = append(allowed, fmt.Sprintf("%d (%s)", j.verdicts[c][allowance], allowance))
 		}
 		fmt.Fprintf(table, "%s\t%d\t%d %s\t%s\n", c.name, j.verdicts[c][""], j.totals[c.total], c.total, strings.Join(allowed, ", "))
 	}
@@ -151,9 +215,7 @@ func (j *journal) report() string {
 			fmt.Fprintf(table, "%s\t%d\n", name, j.totals[name])
 		}
 	}
-	for _, c := range []condition{partition, stall} {
-		fmt.Fprintf(table, "seconds with %s\t%d of %.0f\n", c, j.history.seconds(c, j.began), time.Since(j.began).Seconds())
-	}
+	fmt.Fprintf(table, "seconds in a partition\t%d of %.0f\n", j.history.partitionedSeconds(j.began), time.Since(j.began).Seconds())
 	table.Flush()
 	return text.String()
 }

@@ -3,13 +3,17 @@
 package soak
 
 import (
+	"flag"
+	"fmt"
 	"math/rand/v2"
 	"slices"
-	"syscall"
+	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
+
+var faultsFlag = flag.String("faults", "", "the kinds of faults that TestMeshSoak causes, separated by commas; empty: all")
 
 // fault is a kind of fault or operation. begin causes it, and returns the function that ends it.
 type fault struct {
@@ -17,63 +21,104 @@ type fault struct {
 	begin func(*nemesis) (repair func())
 }
 
-// Cuts and freezes excuse the most, so the other faults of POPs are listed twice.
 var faults = []fault{
-	{"kill", (*nemesis).kill}, {"kill", (*nemesis).kill},
-	{"restart", (*nemesis).restart}, {"restart", (*nemesis).restart},
-	{"upgrade", (*nemesis).upgrade}, {"upgrade", (*nemesis).upgrade},
-	{"drain of a POP", (*nemesis).drainPOP},
+	{"kill", (*nemesis).kill},
+	{"restart", (*nemesis).restart},
+	{"leave", (*nemesis).leave},
+	{"drain-pop", (*nemesis).drainPOP},
+	{"full-disk", (*nemesis).fillDisk},
+	{"upgrade", (*nemesis).upgradeOne},
+	{"upgrade-all", (*nemesis).upgradeAll},
+	{"upgrade-in-cut", (*nemesis).upgradeInCut},
 	{"freeze", (*nemesis).freeze},
 	{"cut", (*nemesis).cut},
-	{"drain of a backend", (*nemesis).drainBackend},
-	{"crash of a backend", (*nemesis).crashBackend},
-	{"restart of an agent", (*nemesis).restartAgent},
+	{"long-cut", (*nemesis).cutForLong},
+	{"drain-backend", (*nemesis).drainBackend},
+	{"crash-backend", (*nemesis).crashBackend},
+	{"restart-agent", (*nemesis).restartAgent},
+	{"fallback", (*nemesis).forceFallback},
+}
+
+// chosenFaults returns the faults that -faults names.
+func chosenFaults() (chosen []fault, err error) {
+	if *faultsFlag == "" {
+		return faults, nil
+	}
+	var names []string
+	for _, f := range faults {
+		names = append(names, f.name)
+	}
+	for name := range strings.SplitSeq(*faultsFlag, ",") {
+		i := slices.Index(names, name)
+		if i < 0 {
+			return nil, fmt.Errorf("-faults: there is no fault %q: choose from %s", name, strings.Join(names, ","))
+		}
+		chosen = append(chosen, faults[i])
+	}
+	return chosen, nil
 }
 
 // nemesis causes the faults. It runs in the test's goroutine.
 type nemesis struct {
 	*soak
 	rand    *rand.Rand
-	veteran *pop    // keeps its process for the whole soak, so that small leaks add up
-	deck    []fault // the next faults; it is refilled with all of them in a random order
+	veteran *pop    // keeps its process, so that small leaks add up; nil in the first lap
+	chosen  []fault // the kinds of faults
+	deck    []fault // the next faults; it is refilled with the chosen ones in a random order
 	played  int
+	round
+}
 
-	// Of the present round.
+// round has the state of two faults that overlap.
+type round struct {
 	freePOPs     []*pop // without a fault, in a random order
 	freeBackends []*backend
-	whenWhole    []func() // called when the POPs form a mesh again
+	cuts         []*paths // that last now
+	hasCut       bool     // the round has had a cut or a frozen POP
+	meanwhile    []func() // called when both faults have begun
+	whenWhole    []func() // called when the POPs form a mesh again, and use all backends
 }
 
-func newNemesis(s *soak) *nemesis {
-	n := &nemesis{soak: s, rand: harness.NewRand(s.t)}
-	n.veteran = s.pops[n.rand.IntN(len(s.pops))]
-	s.logf("%s keeps its process", n.veteran.name)
-	return n
+// chooseVeteran spares one POP all further ends of its process.
+func (n *nemesis) chooseVeteran() {
+	if n.veteran == nil {
+		n.veteran = n.pops[n.rand.IntN(len(n.pops))]
+		n.logf("%s keeps its process from now on", n.veteran.name)
+	}
 }
 
-func (n *nemesis) hasPlayedAll() bool { return n.played >= len(faults) }
+func (n *nemesis) hasPlayedAll() bool { return n.played >= len(n.chosen) }
 
 // playRound begins two faults, lets them last, and ends them in any order. Then it waits until the mesh is whole.
 func (n *nemesis) playRound() {
-	n.freePOPs, n.freeBackends, n.whenWhole = shuffled(n.rand, n.pops), shuffled(n.rand, n.backends), nil
+	n.round = round{freePOPs: shuffled(n.rand, n.pops), freeBackends: shuffled(n.rand, n.backends)}
 	first := n.beginFault()
-	n.wait(0, 2*time.Second)
+	pause(n.t.Context(), n.between(0, 2*time.Second))
 	second := n.beginFault()
-	n.wait(2*time.Second, 16*time.Second) // a POP counts as failed after about 10 s
+	end := time.Now().Add(n.between(2*time.Second, 16*time.Second)) // a POP counts as failed after about 10 s
+	for _, f := range n.meanwhile {
+		f()
+	}
+	harness.WaitUntil(n.t.Context(), end)
 	for _, repair := range shuffled(n.rand, []func(){first, second}) {
 		repair()
 	}
 	harness.WaitForMesh(n.t, n.mesh.POPs...)
+	n.expect("all POPs use all backends again", n.checkBackendsUsable)
 	for _, f := range n.whenWhole {
 		f()
 	}
 	n.logf("the mesh is whole")
-	n.wait(2*time.Second, 10*time.Second)
+	end = time.Now().Add(n.between(2*time.Second, 10*time.Second))
+	for _, p := range n.pops {
+		n.awaitOldProcesses(p)
+	}
+	harness.WaitUntil(n.t.Context(), end)
 }
 
 func (n *nemesis) beginFault() (repair func()) {
 	if len(n.deck) == 0 {
-		n.deck = shuffled(n.rand, faults)
+		n.deck = shuffled(n.rand, n.chosen)
 	}
 	f := n.deck[0]
 	n.deck = n.deck[1:]
@@ -82,12 +127,12 @@ func (n *nemesis) beginFault() (repair func()) {
 	end := f.begin(n)
 	return func() {
 		end()
-		n.logf("  the %s has ended", f.name)
+		n.logf("  %s has ended", f.name)
 	}
 }
 
-func (n *nemesis) wait(least, most time.Duration) {
-	pause(n.t.Context(), least+time.Duration(n.rand.Int64N(int64(most-least))))
+func (n *nemesis) between(least, most time.Duration) time.Duration {
+	return least + time.Duration(n.rand.Int64N(int64(most-least)))
 }
 
 func shuffled[T any](r *rand.Rand, list []T) []T {
@@ -112,152 +157,32 @@ func (n *nemesis) takeBackend() *backend {
 
 // beginPeriod returns the function that ends a period which begins now.
 func (n *nemesis) beginPeriod(c condition, subject string) (end func()) {
-	from := time.Now()
-	return func() { n.journal.addPeriod(c, subject, from) }
+	return n.journal.begin(period{condition: c, subject: subject})
+}
+
+// lastUntilWhole begins a period that ends when the mesh is whole.
+func (n *nemesis) lastUntilWhole(c condition, subject string) {
+	n.whenWhole = append(n.whenWhole, n.beginPeriod(c, subject))
 }
 
 // noteEvent notes a period without a length.
-func (n *nemesis) noteEvent(c condition, subject string) { n.journal.addPeriod(c, subject, time.Now()) }
+func (n *nemesis) noteEvent(c condition, subject string) { n.beginPeriod(c, subject)() }
 
-// afterExit calls f when a process has ended, and then closes the channel.
-func (n *nemesis) afterExit(pid int, f func()) <-chan struct{} {
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		for harness.IsRunning(pid) && pause(n.t.Context(), 100*time.Millisecond) {
-		}
-		f()
-	}()
-	return done
-}
-
-func (n *nemesis) kill() func() {
-	p := n.takePOP(n.veteran)
-	n.logf("kill %s", p.name)
-	endDeath := n.beginPeriod(dead, p.name)
-	n.whenWhole = append(n.whenWhole, n.beginPeriod(fewerPOPs, ""))
-	p.Kill(n.t)
-	n.noteEvent(lenderChange, p.region)
-	return func() {
-		endDeath()
-		n.start(p)
+// expect waits until check returns nil. If that takes too long, it notes a finding, and the soak goes on.
+func (n *nemesis) expect(what string, check func() error) {
+	n.journal.count(failedChecks.total)
+	if err := harness.WaitFor(harness.WaitTimeout, check); err != nil {
+		n.journal.add(finding{counter: failedChecks, subject: what, at: time.Now(), text: fmt.Sprintf("expected that %s: %v", what, err)})
 	}
 }
 
-func (n *nemesis) restart() func() {
-	p := n.takePOP(n.veteran)
-	n.logf("stop %s", p.name)
-	hasEnded := n.afterExit(p.PID, n.beginPeriod(lenderChange, p.region))
-	n.whenWhole = append(n.whenWhole, n.beginPeriod(fewerPOPs, ""))
-	p.Signal(n.t, syscall.SIGTERM)
-	return func() {
-		if code := p.Wait(n.t, harness.WaitTimeout); code != 0 {
-			n.t.Errorf("%s has ended with %d after SIGTERM, want 0", p.name, code)
-		}
-		<-hasEnded
-		n.start(p)
-	}
-}
-
-func (n *nemesis) start(p *pop) {
-	n.logf("  start %s", p.name)
-	n.whenWhole = append(n.whenWhole, n.beginPeriod(lenderChange, p.region), n.beginPeriod(sixthPOP, ""))
-	p.Start(n.t)
-}
-
-func (n *nemesis) upgrade() func() {
-	p := n.takePOP(n.veteran)
-	n.logf("upgrade %s", p.name)
-	oldHasEnded := n.afterExit(p.PID, n.beginPeriod(upgrade, ""))
-	p.UpgradeWithOverlap(n.t)
-	return func() {
-		if err := p.AdoptNewProcess(n.t); err != nil {
-			n.t.Fatal(err)
-		}
-		<-oldHasEnded
-	}
-}
-
-func (n *nemesis) drainPOP() func() {
-	p := n.takePOP(nil)
-	n.logf("drain %s", p.name)
-	n.run(p, "pop", "drain", p.name, "--force")
-	return func() { n.run(p, "pop", "enable", p.name) }
-}
-
-func (n *nemesis) freeze() func() {
-	p := n.takePOP(nil)
-	n.logf("freeze %s", p.name)
-	n.whenWhole = append(n.whenWhole, n.beginPeriod(stall, p.name), n.beginPeriod(fewerPOPs, ""))
-	process := p.Cmd.Process
-	n.t.Cleanup(func() { _ = process.Signal(syscall.SIGCONT) }) // a frozen process cannot shut down
-	p.Signal(n.t, syscall.SIGSTOP)
-	return func() {
-		n.whenWhole = append(n.whenWhole, n.beginPeriod(sixthPOP, ""))
-		p.Signal(n.t, syscall.SIGCONT)
-	}
-}
-
-// cut cuts a POP or its whole region off, or only the path between two POPs.
-func (n *nemesis) cut() func() {
-	pops := shuffled(n.rand, n.pops)
-	a, b := pops[0], pops[1]
-	var isCut func(from, to *pop) bool
-	switch n.rand.IntN(3) {
-	case 0:
-		n.logf("cut %s off", a.name)
-		isCut = func(from, to *pop) bool { return (from == a) != (to == a) }
-	case 1:
-		n.logf("cut the region %s off", a.region)
-		isCut = func(from, to *pop) bool { return (from.region == a.region) != (to.region == a.region) }
-	default:
-		n.logf("cut %s from %s", a.name, b.name)
-		isCut = func(from, to *pop) bool { return from == a && to == b || from == b && to == a }
-	}
-	setCut := func(cut bool) {
-		for _, from := range pops {
-			for _, to := range pops {
-				if isCut(from, to) {
-					_ = n.network.Change(from.index, to.index, func(l *harness.Link) { l.Cut = cut }) // it cannot fail between namespaces
-				}
-			}
-		}
-	}
-	n.whenWhole = append(n.whenWhole, n.beginPeriod(partition, ""))
-	setCut(true)
-	return func() { setCut(false) }
-}
-
-func (n *nemesis) drainBackend() func() {
-	b, p := n.takeBackend(), n.takePOP(nil)
-	n.logf("drain %s at %s", b.ID, p.name)
-	endCommand := n.beginPeriod(backendOut, b.ID)
-	n.run(p, "backend", "drain", b.ID)
-	endCommand()
-	return func() { n.run(p, "backend", "enable", b.ID) }
-}
-
-func (n *nemesis) crashBackend() func() {
-	b := n.takeBackend()
-	n.logf("crash %s", b.ID)
-	n.whenWhole = append(n.whenWhole, n.beginPeriod(backendOut, b.ID))
-	b.Stop()
-	return b.startServer
-}
-
-// restartAgent ends an agent by a signal. Only SIGTERM unregisters its backend.
-func (n *nemesis) restartAgent() func() {
-	b, signal := n.takeBackend(), shuffled(n.rand, []syscall.Signal{syscall.SIGTERM, syscall.SIGHUP, syscall.SIGKILL})[0]
-	n.logf("end the agent of %s: %s", b.ID, signal)
-	if signal == syscall.SIGTERM {
-		n.whenWhole = append(n.whenWhole, n.beginPeriod(backendOut, b.ID))
-	}
-	if err := b.agent.Process.Signal(signal); err != nil {
-		n.t.Fatalf("cannot signal the agent of %s: %v", b.ID, err)
-	}
-	return func() {
-		b.agent.Kill() // it may still wait for a frozen POP
-		b.startAgent()
+// expectServing expects that a POP serves the apps.
+func (n *nemesis) expectServing(p *pop, apps ...*app) {
+	for _, a := range apps {
+		n.expect(p.name+" serves "+a.name, func() error {
+			_, err := n.serverOf(p, a)
+			return err
+		})
 	}
 }
 

@@ -5,9 +5,10 @@ package soak
 import (
 	"errors"
 	"fmt"
-	"net/http"
+	"slices"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
 )
 
@@ -43,7 +44,7 @@ func (s *soak) checkLeaks() {
 	})
 	s.journal.count(leaks.total)
 	for _, err := range found {
-		s.journal.add(finding{counter: leaks, at: time.Now(), text: err.Error()})
+		s.journal.add(finding{counter: leaks, subject: err.Error(), at: time.Now(), text: err.Error()})
 	}
 	for _, p := range s.pops {
 		s.logf("at rest: %s has %+v", p.name, s.resourcesOf(p))
@@ -57,7 +58,7 @@ func (s *soak) findActivity() (found []error) {
 		if open := b.openRequests(); len(open) > 0 {
 			found = append(found, fmt.Errorf("%s still has requests: %v", b.ID, open))
 		}
-		if err := b.CheckStopped(); b.app == jobs && err != nil {
+		if err := b.CheckStopped(); b.app.sleeps && err != nil {
 			found = append(found, err)
 		}
 	}
@@ -85,13 +86,33 @@ func (s *soak) findGrowth() (found []error) {
 	return found
 }
 
+// checkBackendsUsable returns an error unless each POP would send clients to each backend.
+func (s *soak) checkBackendsUsable() error {
+	for _, p := range s.pops {
+		list, err := harness.GetJSON[api.BackendList](p.POP, "backends")
+		if err != nil {
+			return err
+		}
+		states := map[string]string{}
+		for _, b := range list.Backends {
+			states[b.ID] = b.State
+		}
+		for _, b := range s.backends {
+			if !slices.Contains([]string{"up", "full", "asleep", "starting"}, states[b.ID]) {
+				return fmt.Errorf("%s lists %s as %q", p.name, b.ID, states[b.ID])
+			}
+		}
+	}
+	return nil
+}
+
 // checkServing ends the test unless each POP lists each backend as usable, and serves each app. A mesh that serves no
 // client would pass all other checks.
 func (s *soak) checkServing() {
 	for _, p := range s.pops {
 		for _, b := range s.backends {
 			want := "up"
-			if b.app == jobs {
+			if b.app.sleeps {
 				want = "asleep"
 			}
 			harness.Eventually(s.t, restTimeout, func() error { return p.CheckState(b.ID, want) })
@@ -100,11 +121,8 @@ func (s *soak) checkServing() {
 	for _, a := range apps {
 		for _, p := range s.pops {
 			harness.Eventually(s.t, harness.WaitTimeout, func() error {
-				res, err := s.send(s.t.Context(), p, a, http.MethodGet, "work=0s")
-				if err != nil {
-					return err
-				}
-				return res.Body.Close()
+				_, err := s.serverOf(p, a)
+				return err
 			})
 		}
 	}

@@ -26,26 +26,38 @@ type row struct {
 	isReported         bool // a check has found a loss, which later checks do not count again
 }
 
+// addRow adds a row at a POP. It returns nil unless the POP has acknowledged that.
+func (s *soak) addRow(p *pop) *row {
+	r := &row{id: fmt.Sprintf("row-%x", rand.Uint64())}
+	port := 10000 + s.journal.total(lostWrites.total)
+	body := fmt.Sprintf(`{"id":%q,"app":"stock","region":"eu","addr":"%s:%d","healthy":false,"health_check":"off"}`, r.id, s.network.Host, port)
+	if !s.writeByAPI(p, http.MethodPost, "backends", body) {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.rows = append(s.rows, r)
+	return r
+}
+
 // writeRow adds a row, changes it by the API and by SQL, and perhaps removes it. Each write goes to any POP.
 func (s *soak) writeRow(ctx context.Context) {
-	r := &row{id: fmt.Sprintf("row-%x", rand.Uint64())}
-	body := fmt.Sprintf(`{"id":%q,"app":"stock","region":"eu","addr":"%s:%d","healthy":false,"health_check":"off"}`, r.id, s.network.Host, 10000+len(s.rows))
-	if !s.writeByAPI(http.MethodPost, "backends", body) {
+	r := s.addRow(s.anyPOP())
+	if r == nil {
 		return
 	}
-	s.rows = append(s.rows, r)
 	pause(ctx, rand.N(time.Second))
-	r.hasWeight = s.writeByAPI(http.MethodPatch, "backends/"+r.id, fmt.Sprintf(`{"weight":%d}`, newValue))
+	r.hasWeight = s.writeByAPI(s.anyPOP(), http.MethodPatch, "backends/"+r.id, fmt.Sprintf(`{"weight":%d}`, newValue))
 	r.hasSoft = s.setSoftLimitBySQL(r.id)
 	if rand.IntN(2) == 0 {
 		r.mayBeGone = true
-		r.isGone = s.writeByAPI(http.MethodDelete, "backends/"+r.id, "")
+		r.isGone = s.writeByAPI(s.anyPOP(), http.MethodDelete, "backends/"+r.id, "")
 	}
 }
 
 // writeByAPI reports whether a POP has acknowledged the write.
-func (s *soak) writeByAPI(method, path, body string) bool {
-	res, err := s.anyPOP().Request(method, "/api/v1/"+path, body)
+func (s *soak) writeByAPI(p *pop, method, path, body string) bool {
+	res, err := p.Request(method, "/api/v1/"+path, body)
 	if err != nil || res.Code/100 != 2 {
 		return false
 	}
@@ -73,7 +85,7 @@ func (s *soak) checkWrites() {
 		for _, r := range s.rows {
 			if write := r.lostWrite(listed); write != "" && !r.isReported {
 				r.isReported = true
-				s.journal.add(finding{counter: lostWrites, at: time.Now(), text: fmt.Sprintf("%s lacks %s of %s", p.name, write, r.id)})
+				s.journal.add(finding{counter: lostWrites, subject: r.id, at: time.Now(), text: fmt.Sprintf("%s lacks %s of %s", p.name, write, r.id)})
 			}
 		}
 	}

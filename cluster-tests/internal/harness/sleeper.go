@@ -2,6 +2,7 @@ package harness
 
 import (
 	"bufio"
+	"context"
 	"fmt"
 	"net"
 	"net/http"
@@ -91,11 +92,18 @@ func (s *Sleeper) Start() error {
 	if err != nil {
 		return err
 	}
-	s.server = &http.Server{Handler: s.Handler}
+	s.server = &http.Server{Handler: s.Handler, ConnContext: func(ctx context.Context, c net.Conn) context.Context {
+		return context.WithValue(ctx, connKey{}, c)
+	}}
 	s.starts++
 	go s.server.Serve(ln)
 	return nil
 }
+
+type connKey struct{}
+
+// ConnOf returns the connection of a request to a Sleeper.
+func ConnOf(r *http.Request) *net.TCPConn { return r.Context().Value(connKey{}).(*net.TCPConn) }
 
 // Stop closes the server and its connections without a command, as a crash does.
 func (s *Sleeper) Stop() {
