@@ -19,6 +19,7 @@ const (
 	byPartition  = "a partition"
 	byOldRow     = "a POP with a backend's old state"
 	byDeadPOP    = "a dead POP"
+	byAbsentPOP  = "a POP that is dead, stopped or frozen"
 	byCutOffPOP  = "a POP that is cut off"
 	byOutage     = "an outage of the app"
 )
@@ -146,7 +147,7 @@ func (h history) allowFallback(b *backend, r *request) string {
 //	"A dead POP's connections are lost", but "open connections outlast an upgrade".
 func (h history) allowLostClient(pop string, sent, failed time.Time) string {
 	if h.holds(away, failed, failed.Sub(sent), pop) {
-		return byDeadPOP
+		return byAbsentPOP
 	}
 	return ""
 }

@@ -123,7 +123,8 @@ func (s *soak) probe(ctx context.Context, p *pop) {
 	for last := time.Now(); pause(ctx, 200*time.Millisecond); last = time.Now() {
 		_, _ = p.Request(http.MethodGet, "/health", "") // only the time matters
 		if time.Since(last) > stallTime {
-			s.journal.addStall(p.name, last)
+			s.journal.count("stalls of POPs")
+			s.journal.addPeriod(period{condition: stalled, subject: p.name, from: last, to: time.Now()})
 		}
 	}
 }

@@ -35,7 +35,7 @@ var allowances = map[counter][]string{
 	passedLimits: {bySide, byFrozenSide, byLender, byUpgraded},
 	stoppedJobs:  {byDeadPOP, byCutOffPOP},
 	fallbacks:    {byOutage, byPartition},
-	lostClients:  {byDeadPOP},
+	lostClients:  {byAbsentPOP},
 }
 
 // features has the totals that show that the traffic has used each feature.
@@ -134,12 +134,10 @@ func (j *journal) begin(p period) (end func()) {
 	}
 }
 
-// addStall notes that a POP has stalled from a time until now.
-func (j *journal) addStall(pop string, from time.Time) {
+func (j *journal) addPeriod(p period) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.history = append(j.history, period{condition: stalled, subject: pop, from: from, to: time.Now()})
-	j.totals["stalls of POPs"]++
+	j.history = append(j.history, p)
 }
 
 func (j *journal) addEvent(e event) {

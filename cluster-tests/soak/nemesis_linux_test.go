@@ -76,7 +76,8 @@ type round struct {
 	cuts         []*paths // that last now
 	hasCut       bool     // the round has had a cut or a frozen POP
 	meanwhile    []func() // called when both faults have begun
-	whenWhole    []func() // called when the POPs form a mesh again, and use all backends
+	periodEnds   []func() // called when the POPs form a mesh again, and use all backends
+	whenWhole    []func() // called after them
 }
 
 // chooseVeteran spares one POP all further ends of its process.
@@ -105,7 +106,7 @@ func (n *nemesis) playRound() {
 	}
 	harness.WaitForMesh(n.t, n.mesh.POPs...)
 	n.expect("all POPs use all backends again", n.checkBackendsUsable)
-	for _, f := range n.whenWhole {
+	for _, f := range slices.Concat(n.periodEnds, n.whenWhole) {
 		f()
 	}
 	n.logf("the mesh is whole")
@@ -162,11 +163,17 @@ func (n *nemesis) beginPeriod(c condition, subject string) (end func()) {
 
 // lastUntilWhole begins a period that ends when the mesh is whole.
 func (n *nemesis) lastUntilWhole(c condition, subject string) {
-	n.whenWhole = append(n.whenWhole, n.beginPeriod(c, subject))
+	n.periodEnds = append(n.periodEnds, n.beginPeriod(c, subject))
 }
 
-// noteEvent notes a period without a length.
-func (n *nemesis) noteEvent(c condition, subject string) { n.beginPeriod(c, subject)() }
+// noteLoss notes that some POPs lose a POP now.
+func (n *nemesis) noteLoss(pop string) { n.beginPeriod(cameOrWent, pop)() }
+
+// noteReturn notes that some POPs can reach a POP again, and will find it.
+func (n *nemesis) noteReturn(pop string) {
+	now := time.Now()
+	n.journal.addPeriod(period{condition: cameOrWent, subject: pop, from: now, to: now.Add(mergeTime)})
+}
 
 // expect waits until check returns nil. If that takes too long, it notes a finding, and the soak goes on.
 func (n *nemesis) expect(what string, check func() error) {

@@ -15,16 +15,17 @@ func (n *nemesis) freeze() func() {
 	p := n.takePOP(nil)
 	n.logf("freeze %s", p.name)
 	n.hasCut = true
-	n.lastUntilWhole(away, p.name)
-	n.noteEvent(cameOrWent, p.name)
+	isBack := n.beginPeriod(away, p.name)
+	n.noteLoss(p.name)
 	hasThawed := n.journal.begin(period{condition: frozen, subject: p.name, paths: around(p.name)})
 	process := p.Cmd.Process
 	n.t.Cleanup(func() { _ = process.Signal(syscall.SIGCONT) }) // a frozen process cannot shut down
 	p.Signal(n.t, syscall.SIGSTOP)
 	return func() {
-		n.lastUntilWhole(cameOrWent, p.name)
+		n.noteReturn(p.name)
 		p.Signal(n.t, syscall.SIGCONT)
 		hasThawed()
+		isBack()
 	}
 }
 
@@ -78,19 +79,19 @@ func (n *nemesis) cutOff(group ...string) (heal func()) {
 	return n.cutPaths(around(group...), []string{lendersOf("eu")[0], lendersOf("us")[0]})
 }
 
-// cutPaths drops all packets on the paths, so that some POPs lose the lost ones.
+// cutPaths drops all packets on the paths. lost has the POPs that others may give up as their lender.
 func (n *nemesis) cutPaths(isCut paths, lost []string) (heal func()) {
 	n.hasCut = true
 	n.cuts = append(n.cuts, &isCut)
 	hasHealed := n.journal.begin(period{condition: cut, paths: isCut})
 	for _, name := range lost {
-		n.noteEvent(cameOrWent, name)
+		n.noteLoss(name)
 	}
 	n.applyCuts()
 	return func() {
 		n.cuts = slices.DeleteFunc(n.cuts, func(other *paths) bool { return other == &isCut })
 		for _, name := range lost {
-			n.lastUntilWhole(cameOrWent, name)
+			n.noteReturn(name)
 		}
 		n.applyCuts()
 		hasHealed()

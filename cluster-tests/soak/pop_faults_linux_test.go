@@ -4,8 +4,10 @@ package soak
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -16,7 +18,7 @@ import (
 func (n *nemesis) kill() func() {
 	p := n.takePOP(n.veteran)
 	n.logf("kill %s", p.name)
-	n.lastUntilWhole(away, p.name)
+	p.isBack = n.beginPeriod(away, p.name)
 	endDeath, hasGone := n.beginPeriod(dead, p.name), n.beginPeriod(cameOrWent, p.name)
 	p.Kill(n.t)
 	hasGone()
@@ -66,7 +68,7 @@ func (n *nemesis) leave() func() {
 
 // stop calls order, which makes a POP drain. It returns the function that waits for the POP's exit.
 func (n *nemesis) stop(p *pop, order func()) (awaitExit func()) {
-	n.lastUntilWhole(away, p.name)
+	p.isBack = n.beginPeriod(away, p.name)
 	hasGone, ended := n.beginPeriod(cameOrWent, p.name), p.Ended
 	order()
 	go func() {
@@ -83,8 +85,10 @@ func (n *nemesis) stop(p *pop, order func()) (awaitExit func()) {
 
 func (n *nemesis) start(p *pop) {
 	n.logf("  start %s", p.name)
-	n.lastUntilWhole(cameOrWent, p.name)
+	hasCome := n.beginPeriod(cameOrWent, p.name)
 	p.Start(n.t)
+	hasCome()
+	p.isBack()
 }
 
 func (n *nemesis) drainPOP() func() {
@@ -128,7 +132,7 @@ func (n *nemesis) fillDisk() func() {
 }
 
 func (n *nemesis) upgradeOne() func() {
-	n.upgrade(n.takePOP(n.veteran))
+	n.upgrade(n.takePOP(n.veteran), func() {})
 	return func() {}
 }
 
@@ -139,7 +143,7 @@ func (n *nemesis) upgradeAll() func() {
 		for _, p := range pops {
 			if i := slices.Index(remaining, p); i >= 0 {
 				remaining = slices.Delete(remaining, i, i+1)
-				n.upgrade(p)
+				n.upgrade(p, func() {})
 				pause(n.t.Context(), n.between(0, time.Second))
 			}
 		}
@@ -148,38 +152,55 @@ func (n *nemesis) upgradeAll() func() {
 	return func() { n.whenWhole = append(n.whenWhole, func() { upgradeAmong(n.pops) }) }
 }
 
-// upgradeInCut upgrades a POP during an outage of its network, which is too short for any count to expire.
-// Meanwhile clients ask the POP for sessions at a full backend.
+// upgradeInCut cuts a POP off during its handover, too briefly for any count to expire. Meanwhile clients ask it for
+// sessions at a full backend.
 func (n *nemesis) upgradeInCut() func() {
-	const outage, clients = 6 * time.Second, 12
+	const outage, clients = 7 * time.Second, 14
 	p := n.takePOP(n.veteran)
-	n.logf("cut %s off for %s", p.name, outage)
-	heal := n.cutOff(p.name)
 	var visits sync.WaitGroup
-	for i := range clients {
-		visits.Go(func() {
-			pause(n.t.Context(), outage*time.Duration(i)/clients)
-			n.visit(p, db, http.MethodGet, outage)
-		})
-	}
-	var healing sync.WaitGroup
-	healing.Go(func() {
-		pause(n.t.Context(), outage)
-		heal()
+	n.upgrade(p, func() {
+		n.logf("cut %s off for %s", p.name, outage)
+		heal := n.cutOff(p.name)
+		defer heal()
+		for range clients {
+			visits.Go(func() { n.visit(p, db, http.MethodGet, outage) })
+			pause(n.t.Context(), outage/clients)
+		}
 	})
-	defer healing.Wait()
-	n.upgrade(p)
 	return visits.Wait
 }
 
 // upgrade returns when the new process serves. The old one keeps its queues and connections, without a time limit.
-func (n *nemesis) upgrade(p *pop) {
+// The handover can begin much later than the command, and upgrade calls inHandover at that moment.
+func (n *nemesis) upgrade(p *pop, inHandover func()) {
 	n.logf("upgrade %s", p.name)
-	hasHandedOver := n.beginPeriod(upgraded, p.name)
 	p.oldPIDs = append(p.oldPIDs, p.PID)
+	logged := len(p.Log.String())
+	hasLogged := func(message string) func() error {
+		return func() error {
+			if !strings.Contains(p.Log.String()[logged:], message) {
+				return fmt.Errorf("%s has not logged %q", p.name, message)
+			}
+			return nil
+		}
+	}
+	var watchers sync.WaitGroup
+	defer watchers.Wait()
+	watchers.Go(func() {
+		if err := harness.WaitFor(harness.WaitTimeout, hasLogged("the new process takes over")); err != nil {
+			n.t.Error(err)
+			return
+		}
+		n.logf("  %s begins its handover", p.name)
+		hasHandedOver := n.beginPeriod(upgraded, p.name)
+		watchers.Go(inHandover)
+		if err := harness.WaitFor(harness.WaitTimeout, hasLogged("the new process serves")); err != nil {
+			n.t.Error(err)
+		}
+		hasHandedOver()
+		n.logf("  the new process of %s serves", p.name)
+	})
 	p.UpgradeWithOverlap(n.t)
-	hasHandedOver()
-	n.logf("  process %d serves at %s", p.PID, p.name)
 }
 
 // awaitOldProcesses ends the test unless the old processes of a POP end by themselves, as their clients do.

@@ -117,7 +117,8 @@ type pop struct {
 	index              int // in the network
 	name, region, host string
 	baseline           resources
-	oldPIDs            []int // the processes that upgrades have replaced in this round
+	oldPIDs            []int  // the processes that upgrades have replaced in this round
+	isBack             func() // ends the period in which the POP is away
 }
 
 // soak is the mesh with its backends. These and the clients are on a further host, which each POP reaches without delay.
