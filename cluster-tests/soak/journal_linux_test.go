@@ -53,7 +53,7 @@ type finding struct {
 	subject string // findings with one subject that follow each other closely probably have one cause
 	at      time.Time
 	text    string
-	// allowance returns the name of the allowance for the case, or "". It is called at rest, when the history is
+	// allowance returns the name of the allowance for the case, or "". It is called after a round, when the history is
 	// complete. If it is nil, nothing allows the case.
 	allowance func(history) string
 }

@@ -48,6 +48,7 @@ func TestMeshSoak(t *testing.T) {
 		s.withTraffic(func() {
 			for time.Now().Before(lapEnd) || !n.hasPlayedAll() {
 				n.playRound()
+				s.judge()
 			}
 		})
 		s.checkWrites()
