@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// A counter is one way to count the slots of a hard limit across POPs: byShares, byLeases, byRights or byPermits. A pick
+// A counter is one way to count the slots of a hard limit across POPs: byShares, byLeases, byBoth, byRights or byPermits. A pick
 // asks it only about targets that have such a limit. Its methods take no lock, and get no pointer to the state of the pick, which
 // would then be allocated.
 type counter interface {
@@ -26,7 +26,7 @@ type waiter struct {
 	cannotQueue bool
 }
 
-// prospect is the chance of getting a slot beyond the ceiling.
+// prospect is the chance of getting a slot beyond the ceiling. A greater value is a better one.
 type prospect uint8
 
 const (
@@ -49,10 +49,13 @@ func (t *Target) counter() counter {
 
 // meshCounter returns the counter by which this POP gets slots from its peers.
 func (t *Target) meshCounter() counter {
-	if t.isLeased() {
+	switch {
+	case !t.isLeased():
+		return byShares{}
+	case t.isOnlyLeased():
 		return byLeases{}
 	}
-	return byShares{}
+	return byBoth{}
 }
 
 func (o *pickOptions) asWaiter() waiter {
@@ -62,7 +65,7 @@ func (o *pickOptions) asWaiter() waiter {
 // sharesLimits reports whether the search has to respect ceilings.
 func (o *pickOptions) sharesLimits() bool {
 	used := &o.slots.used
-	return o.purpose == toConnect && (o.shares.Divides(o.now) || used.leasing.below.Load() > 0 || used.permits.IsRetired())
+	return o.purpose == toConnect && (o.shares.Divides(o.now) || used.leasing.scope.Below() > 0 || used.permits.IsRetired())
 }
 
 // hasCeiling reports whether a ceiling protects the target's limit, so that no estimate has to.

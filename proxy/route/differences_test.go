@@ -11,6 +11,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
+	"github.com/edgeproxy/edgeproxy/proxy/route/leases"
 	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
@@ -70,8 +71,8 @@ func TestTableThatFollowsDifferencesEqualsANewOne(t *testing.T) {
 			t.Fatalf("by differences:%s\nnew:%s", got, want)
 		}
 		var freshNeeds leaseNeeds
-		needs.update(followed.table.Load(), allApps, 3)
-		freshNeeds.update(fresh.table.Load(), allApps, 3)
+		needs.update(followed.table.Load(), leases.AllApps, 3)
+		freshNeeds.update(fresh.table.Load(), leases.AllApps, 3)
 		if !slices.Equal(needs.regions, freshNeeds.regions) || !slices.Equal(needs.likely, freshNeeds.likely) {
 			t.Fatalf("leases by differences: %q %q, new: %q %q", needs.regions, needs.likely, freshNeeds.regions, freshNeeds.likely)
 		}

@@ -31,7 +31,7 @@ type leaseNeeds struct {
 	byApp    sorted.Map[*[]string] // the likely backends of the apps that have some
 }
 
-// update makes the needs follow a table, leasing.below and the number of peers. If only the backends differ, it reads
+// update makes the needs follow a table, leases.Scope.Below and the number of peers. If only the backends differ, it reads
 // only those that have changed, and their apps.
 func (n *leaseNeeds) update(t *Table, below int64, peers int) {
 	if below != n.below || peers != n.peers {

@@ -2,8 +2,6 @@ package route
 
 import (
 	"fmt"
-	"math"
-	"sync/atomic"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/proxy/route/leases"
@@ -12,48 +10,24 @@ import (
 // A POP that does not divide a hard limit with all others gets its ceiling from a lender. Package leases does the
 // lending, and this file connects it with picks and reports.
 
-const (
-	// minLeasingPOPs is the size from which even a full mesh leases the slots of an app that has fewer slots than POPs.
-	// Claims outlast short requests, so most of those slots would be idle while requests fail.
-	minLeasingPOPs = 6
-	// manySlots is Target.appSlots of an app whose limits a full mesh always divides.
-	manySlots = math.MaxInt32 - 1
-	// allApps is leasing.below in a mesh that divides no limit.
-	allApps = math.MaxInt32
-)
+// manySlots is Target.appSlots of an app whose limits a full mesh always divides.
+const manySlots = leases.AllApps - 1
 
 // leasing decides which apps get their slots from a lender, and has the exchange that asks for them. Picks read it without a lock.
 type leasing struct {
-	below    atomic.Int64 // an app is leased if it has fewer slots than this; 0: no app is
+	scope    leases.Scope
 	exchange *leases.Exchange
 }
 
-// setBelow sets below, and wakes the exchange if that is a change.
-func (l *leasing) setBelow(slots int64) {
-	if l.below.Swap(slots) != slots && l.exchange != nil {
+// wakeIf makes the leases follow a change of the scope, the backends or the POPs.
+func (l *leasing) wakeIf(hasChanged bool) {
+	if hasChanged && l.exchange != nil {
 		l.exchange.Wake()
 	}
 }
 
-// wake makes the leases follow a change of the backends or the POPs.
-func (l *leasing) wake() {
-	if l.below.Load() > 0 {
-		l.exchange.Wake()
-	}
-}
-
-// leasedBelow returns the value of leasing.below if so many POPs divide the limits.
-func leasedBelow(pops int64) int64 {
-	switch {
-	case pops == 0:
-		return allApps
-	case pops >= minLeasingPOPs:
-		return pops
-	case pops == minLeasingPOPs-1:
-		return 1 // no app has so few, but the lenders are then sure before the next POP joins
-	}
-	return 0
-}
+// wake is wakeIf if any app may be leased.
+func (l *leasing) wake() { l.wakeIf(l.scope.Below() > 0) }
 
 // countSlots returns Target.appSlots for an app. It reads only rows, so that all POPs agree.
 // Guests need divided limits, so an app that takes them counts as having many slots.
@@ -72,11 +46,20 @@ func (t *Table) countSlots(app string, settings appSettings) int32 {
 
 // isLeased reports whether this POP gets its slots at the target from a lender.
 func (t *Target) isLeased() bool {
-	return t.hardLimit > 0 && int64(t.appSlots) < t.Slot.used.leasing.below.Load() && !t.isCountedAtPOP && !t.strict
+	return t.hardLimit > 0 && int64(t.appSlots) < t.Slot.used.leasing.scope.Below() && !t.isCountedAtPOP && !t.strict
 }
 
-// isLeased reports whether this POP gets the slots of an app from a lender.
-func (t *Table) isLeased(app string) bool { return t.hasTarget(app, (*Target).isLeased) }
+// isOnlyLeased reports whether a lease alone keeps the target's limit, and no share does. The target may be nil.
+func (t *Target) isOnlyLeased() bool {
+	if t == nil || !t.isLeased() {
+		return false
+	}
+	used := t.Slot.used
+	return int64(t.appSlots) < used.leasing.scope.SharedFrom() || used.estimate.shares.Peers() == 0
+}
+
+// isOnlyLeased reports whether leases alone keep the limits of an app.
+func (t *Table) isOnlyLeased(app string) bool { return t.hasTarget(app, (*Target).isOnlyLeased) }
 
 // isBackendLeased reports whether this POP gets the slots of a backend from a lender.
 func (t *Table) isBackendLeased(id string) bool {
@@ -100,14 +83,17 @@ type byLeases struct{}
 
 func (byLeases) ceiling(t *Target, _ time.Time) int64 { return t.Slot.lease().Ceiling() }
 
-// take makes the POP want a lease even if the client goes on to another backend. Otherwise the leases would decide the balance.
-func (byLeases) take(t *Target, _ waiter) bool {
+func (byLeases) take(t *Target, _ waiter) bool { return t.takeLeased(unlimited) }
+
+// takeLeased reserves a slot within the lease and a further ceiling. The POP wants a lease even if the client goes on to
+// another backend. Otherwise the leases would decide the balance.
+func (t *Target) takeLeased(ceiling int64) bool {
 	lease := &t.Slot.ensureUsage().lease
 	if lease.Want() {
 		t.Slot.markUsed()
 		t.Slot.used.leasing.exchange.WakeIfIdle()
 	}
-	if !t.Slot.reserve(min(t.limit(0), lease.Ceiling())) {
+	if !t.Slot.reserve(min(t.limit(0), lease.Ceiling(), ceiling)) {
 		return false
 	}
 	if wasGivenBack := t.Slot.Connections() > lease.Ceiling(); wasGivenBack {
@@ -136,6 +122,24 @@ func (byLeases) ask(t *Target, _ waiter) {
 	}
 }
 
+// byBoth is the counter of a POP that moves an app between shares and leases.
+type byBoth struct{}
+
+func (byBoth) ceiling(t *Target, now time.Time) int64 {
+	return min(byLeases{}.ceiling(t, now), byShares{}.ceiling(t, now))
+}
+
+func (byBoth) take(t *Target, w waiter) bool { return t.takeLeased(byShares{}.ceiling(t, w.now)) }
+
+func (byBoth) prospect(t *Target, now time.Time) prospect {
+	return min(byLeases{}.prospect(t, now), max(byShares{}.prospect(t, now), noRoom))
+}
+
+func (byBoth) ask(t *Target, w waiter) {
+	byLeases{}.ask(t, w)
+	byShares{}.ask(t, w)
+}
+
 // borrower gives package leases its view of the router.
 type borrower struct {
 	slots    *Slots
@@ -159,7 +163,7 @@ func (b *borrower) ReceiveLeases(from string, m leases.Message, now time.Time) {
 // RenewLeases is leases.Exchange.Renew, and gives new slots to the queues. peers are the live POPs that can lend. It is for one goroutine.
 func (b *borrower) RenewLeases(incarnation uint64, peers []leases.Candidate, now time.Time) ([]leases.Outgoing, time.Time) {
 	t, leasing := b.table.Load(), &b.slots.used.leasing
-	b.needs.update(t, leasing.below.Load(), len(peers))
+	b.needs.update(t, leasing.scope.Below(), len(peers))
 	self := leases.Candidate{Name: t.Snapshot.Self.Node, Region: string(t.Snapshot.Self.Region)}
 	view := leases.View{Self: self, Incarnation: incarnation, Peers: peers, Regions: b.needs.regions, Likely: b.needs.likely}
 	for _, s := range b.slots.inUse() {

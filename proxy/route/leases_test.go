@@ -126,7 +126,8 @@ func TestRetiredProcessGivesUpItsReserve(t *testing.T) {
 func TestLenderIsSureWhenADrainLeavesFewSlots(t *testing.T) {
 	a, b := limitedBackend("a", "web", "sa", 8), limitedBackend("b", "web", "sa", 8)
 	r, pass := newLender(a, b)
-	r.Slots.used.leasing.setBelow(10) // a full mesh of ten
+	r.Slots.used.leasing.scope = leases.Scope{}
+	r.Slots.used.leasing.scope.Follow(10, noon) // a full mesh of ten
 	now := pass(4 * time.Second)
 	b.Draining = true
 	snap := snapshot("sa", a, b)
@@ -147,7 +148,7 @@ func TestIdlePOPKeepsAReserveForEachAppFirst(t *testing.T) {
 		limitedBackend("d-roomy", "far", "eu", 200), limitedBackend("e-scarce", "far", "us", 199))
 	r, _ := newLender(backends...)
 	var needs leaseNeeds
-	needs.update(r.table.Load(), allApps, 99)
+	needs.update(r.table.Load(), leases.AllApps, 99)
 	regions, likely := needs.regions, needs.likely
 	if len(regions) != 3 || len(likely) != maxLikely || !slices.Equal(likely[:4], []string{"d-roomy", "a000", "c-near", "a001"}) {
 		t.Errorf("regions %v, reserves at %v", regions, likely)
@@ -163,7 +164,7 @@ func TestFullMeshLeasesOnlyAppsWithFewerSlotsThanPOPs(t *testing.T) {
 		var rep Reporter
 		rep.Divides.Store(true)
 		r.Report(&rep, noon)
-		if got := slices.DeleteFunc([]string{"few", "more"}, func(app string) bool { return !r.table.Load().isLeased(app) }); !slices.Equal(got, want) {
+		if got := slices.DeleteFunc([]string{"few", "more"}, func(app string) bool { return !r.table.Load().hasTarget(app, (*Target).isLeased) }); !slices.Equal(got, want) {
 			t.Errorf("%d POPs lease %v, want %v", pops, got, want)
 		}
 	}
@@ -194,6 +195,46 @@ func TestRegionHasALenderWhileItHasARowWithAHardLimit(t *testing.T) {
 		served += pickAll(r, 10, pass(2*leases.Interval))
 		if isSure := served > 2; isSure != c.hasLender {
 			t.Errorf("%s: a backend that returns gets %d clients at once", name, served)
+		}
+	}
+}
+
+// Three more POPs report without clients. The first POP hears the last of them a moment before the others do, or loses it a moment later.
+func TestLimitHoldsWhilePOPsDisagreeAboutLeases(t *testing.T) {
+	for name, c := range map[string]struct{ heardBefore, heardThen []int }{
+		"the sixth POP comes": {nil, []int{0}},
+		"the sixth POP goes":  {[]int{0, 1, 2}, []int{0}},
+	} {
+		m := newSharingMesh(backend("db", "sa", hard(5)))
+		passBesideIdlePOPs := func(hearSixth []int, d time.Duration) {
+			for end := m.now.Add(d); m.now.Before(end); m.pass(reports.UrgentEvery) {
+				for i, r := range m.routers {
+					for _, pop := range []string{"3", "4", "5"} {
+						r.Learn(reports.Report{POP: pop, Seq: uint64(m.now.UnixNano()), At: m.now, Notes: reports.Notes{"claim": {dividing}}}, m.now)
+					}
+					if !slices.Contains(hearSixth, i) {
+						r.Forget("5", m.now)
+					}
+				}
+			}
+		}
+		passBesideIdlePOPs(c.heardBefore, 10*time.Second)
+		for range 2 * time.Second / reports.UrgentEvery { // so that the first POP gets all slots that it can, and frees them
+			m.pick(0, 5, true)
+			m.closeAll(0)
+			passBesideIdlePOPs(c.heardThen, reports.UrgentEvery)
+		}
+		m.pick(0, 5, true)
+		m.pick(1, 5, true)
+		m.pick(2, 5, true)
+		if open := len(m.open[0]) + len(m.open[1]) + len(m.open[2]); open > 5 {
+			t.Errorf("%s: %d of 5 slots are taken", name, open)
+		}
+		for end := m.now.Add(2 * leases.Overlap); m.now.Before(end); passBesideIdlePOPs(nil, reports.UrgentEvery) {
+			m.pick(1, 5, true)
+		}
+		if open := len(m.open[0]) + len(m.open[1]) + len(m.open[2]); open != 5 {
+			t.Errorf("%s: %d of 5 slots are taken when the POPs agree again", name, open)
 		}
 	}
 }

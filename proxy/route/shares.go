@@ -57,8 +57,8 @@ func (r *reporting) renewClaims(rep *Reporter, table *Table, now time.Time) *sha
 	defer e.mu.Unlock()
 	view := shares.View{Self: snap.Self.Node, Divides: rep.sender.IsFullMesh && !e.slots.strict, Sender: &rep.sender, SlotsPerClient: e.openRetention}
 	d := e.shares.Begin(view, now)
-	if !e.slots.strict {
-		e.slots.used.leasing.setBelow(leasedBelow(int64(d.POPs())))
+	if leasing := &e.slots.used.leasing; !e.slots.strict {
+		leasing.wakeIf(leasing.scope.Follow(d.POPs(), now))
 	}
 	slots := append(r.reportable(&rep.sender), table.regionalSlots()...)
 	for _, id := range d.Wanted() {
@@ -74,7 +74,7 @@ func (r *reporting) renewClaims(rep *Reporter, table *Table, now time.Time) *sha
 		d.Add(backend)
 	}
 	e.measureHomesLocked(&rep.homes, table, d, now)
-	d.Claim(rep.homes.Measured(), slices.DeleteFunc(e.waitlist.Apps(), table.isLeased))
+	d.Claim(rep.homes.Measured(), slices.DeleteFunc(e.waitlist.Apps(), table.isOnlyLeased))
 	return d
 }
 

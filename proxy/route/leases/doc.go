@@ -16,8 +16,7 @@
 // So messages can be lost, repeated and reordered, and a limit is exceeded by at most that much for each lender that is
 // unsure at the same time. In a partition, each side has its own lender.
 //
-// While the POPs disagree about the size of the mesh, some take slots by their shares (package shares). The lender counts
-// those by their reports, but they do not see its unused loans. So a limit can double until the next division.
+// A Scope says which apps are leased, and keeps the limit while the POPs disagree about the size of the mesh.
 //
 // The package reads no clock and does no I/O.
 package leases

@@ -3,10 +3,10 @@ package shares_test
 import (
 	"fmt"
 	"math/rand/v2"
-	"net/netip"
 	"slices"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
@@ -15,8 +15,8 @@ import (
 
 const (
 	tick = 5 * time.Millisecond
-	// crossing is the excess that the manual allows for POPs that take slots at the same moment.
-	crossing = 1
+	// streamTime lets a new process hear its peers before the next fault. It could not know the connections of one that is silent from the start.
+	streamTime = 500 * time.Millisecond
 )
 
 type world struct {
@@ -25,8 +25,9 @@ type world struct {
 	began  time.Time
 	now    time.Time
 
+	homes       int // POPs in the region of the backends, if the app has regional queues; otherwise 0
 	limit       int64
-	backends    []mesh.Backend
+	rows        mesh.Rows
 	meanHold    time.Duration
 	pops        []*pop
 	streams     [][]stream // from, to
@@ -84,16 +85,18 @@ func newWorld(random *rand.Rand, r rules) *world {
 	w := &world{random: random, rules: r, began: time.Unix(1e9, 0), now: time.Unix(1e9, 0)}
 	w.limit = []int64{1, 2, 5, 10, 30}[random.IntN(5)]
 	w.meanHold = []time.Duration{30 * time.Millisecond, 300 * time.Millisecond, 2 * time.Second}[random.IntN(3)]
+	w.rows.Services = [][]any{append([]any{"app"}, make([]any, len(mesh.ServiceColumns)-1)...)}
 	for i := range 1 + random.IntN(2) {
-		addr := netip.AddrPortFrom(netip.MustParseAddr("192.0.2.1"), uint16(1+i))
-		w.backends = append(w.backends, mesh.Backend{
-			ID: fmt.Sprint("b", i), App: "app", Region: "eu", Addr: addr, Healthy: true, Weight: 1, SoftLimit: w.limit, HardLimit: w.limit,
-		})
+		w.rows.Backends = append(w.rows.Backends, []any{fmt.Sprint("b", i), "app", "eu", "192.0.2.1", int64(1 + i), nil, nil, w.limit, w.limit, nil})
 	}
 	pops := 2 + random.IntN(4)
 	for i := range pops {
 		w.pops = append(w.pops, &pop{index: i, burstChance: []float64{0, 0.002, 0.02}[random.IntN(3)]})
 		w.streams = append(w.streams, make([]stream, pops))
+	}
+	if random.IntN(3) == 0 {
+		w.homes = 1 + random.IntN(pops-1)
+		w.rows.NamedOptions = [][]any{{"services/app/http", "1.1"}, {"services/app/regional_queues", "1"}}
 	}
 	for i, p := range w.pops {
 		for j := range i {
@@ -102,7 +105,7 @@ func newWorld(random *rand.Rand, r rules) *world {
 		}
 		w.start(p, nil)
 	}
-	w.note("%d POPs, %d backends with a limit of %d, held for %v", pops, len(w.backends), w.limit, w.meanHold)
+	w.note("%d POPs, %d backends with a limit of %d, held for %v; %d homes", pops, len(w.rows.Backends), w.limit, w.meanHold, w.homes)
 	return w
 }
 
@@ -140,7 +143,13 @@ func (w *world) waiting() (n int) {
 func (w *world) start(p *pop, inherited []reports.Report) {
 	pr := &process{router: route.NewRouter(affinity.NewAddresses(0, 1))}
 	pr.reporter.Divides.Store(true)
-	pr.router.Update(&mesh.Snapshot{Self: mesh.POP{Node: fmt.Sprint(p.index), Region: "eu"}, Backends: mesh.NewBackends(w.backends...)}, w.now)
+	self := mesh.POP{Node: fmt.Sprint(p.index), Region: "eu"}
+	if w.homes > 0 && p.index >= w.homes {
+		self.Region = "us" // it leaves its share to the homes, and claims the slots for its own clients
+	}
+	pr.router.Update(mesh.NewSnapshot(self, w.rows, nil), w.now)
+	pr.router.SetRoundTrips(map[geo.Region]time.Duration{"eu": 90 * time.Millisecond, "us": 90 * time.Millisecond})
+	pr.router.AcceptGuests(true)
 	for _, report := range inherited {
 		report.IsInherited = true
 		pr.router.Learn(report, w.now)
@@ -199,7 +208,7 @@ func (w *world) report(p *pop) {
 	if pr == nil || w.now.Before(pr.nextReport) {
 		return
 	}
-	pr.nextReport = w.now.Add(reports.UrgentEvery)
+	pr.nextReport = w.now.Add(w.between(0, 2*reports.UrgentEvery)) // a nudge makes it early, and a busy machine late
 	send := func(report reports.Report, s *stream) {
 		report.POP, report.Incarnation, report.Seq = fmt.Sprint(p.index), p.incarnation, pr.seq
 		s.inFlight = append(s.inFlight, report)
@@ -325,7 +334,7 @@ func (w *world) checkLimit(opener *pop, backend string) {
 			}
 		}
 	}
-	if open > w.limit+crossing && w.failure == "" {
+	if open > w.limit && w.failure == "" {
 		w.note("POP %d takes a slot", opener.index)
 		w.failure = fmt.Sprintf("%s has %d connections: %s", backend, open, w.describe())
 	}
@@ -363,6 +372,7 @@ func (w *world) upgrade(p *pop) {
 			old.router.Slots.Inherit(id, -n)
 		}
 	}
+	w.pass(streamTime)
 }
 
 // restart ends all processes of a POP with their connections, and starts a new one. Clients come at once.
@@ -372,7 +382,7 @@ func (w *world) restart(p *pop) {
 	w.pass(w.between(0, 3*time.Second))
 	w.start(p, nil)
 	p.newest.waiting = w.random.IntN(w.maxQueue())
-	w.pass(2 * reports.Every) // if a peer fails before its first report, the two are sides of a partition
+	w.pass(streamTime)
 }
 
 // killNewest is restart without the end of the old processes.
