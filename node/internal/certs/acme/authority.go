@@ -6,6 +6,7 @@ import (
 	"crypto/elliptic"
 	"crypto/tls"
 	"errors"
+	"io"
 	"net/http"
 	"slices"
 	"strconv"
@@ -21,6 +22,8 @@ const (
 	requestTimeout = time.Minute      // with the pauses that the authority asks for
 	issuingTimeout = 5 * time.Minute  // the same after beginIssuing
 	repeatTime     = 10 * time.Second // must be left of these after a pause
+
+	renewalInfoTimeout = 2 * time.Second // for a new certificate; updateRenewal asks again later
 )
 
 // authority is one conversation with a certificate authority. It is not safe for concurrent use.
@@ -30,6 +33,7 @@ type authority struct {
 	account    acme.Account  // set by logIn
 	retryAfter time.Duration // the longest pause that the authority has asked for with a refusal
 	issuing    bool          // see beginIssuing
+	inDownload bool          // see getChains
 	overloaded bool          // it is out of order for longer than a request can wait
 }
 
@@ -53,13 +57,31 @@ func (a *authority) close() { a.transport.CloseIdleConnections() }
 // beginIssuing makes requests wait longer, also for an authority that is down. From now on a failure can lose a certificate.
 func (a *authority) beginIssuing() { a.issuing, a.client.HTTPClient.Timeout = true, issuingTimeout }
 
+// pastWindow is renewal information that the client accepts at once.
+const pastWindow = `{"suggestedWindow": {"start": "2000-01-01T00:00:00Z", "end": "2000-01-02T00:00:00Z"}}`
+
+// getChains downloads a certificate, without its renewal information. That is optional (RFC 9773), but the client asks
+// for it with each chain, repeats the request after a failure, and has no option to omit it. So RoundTrip responds itself.
+func (a *authority) getChains(ctx context.Context, url string) ([]acme.Certificate, error) {
+	a.inDownload = true
+	defer func() { a.inDownload = false }()
+	return a.client.GetCertificateChain(ctx, a.account, url)
+}
+
 var errOverloaded = errors.New("the certificate authority is unavailable and asks to retry later")
 
 // RoundTrip implements http.RoundTripper. It sits out the pauses that end before the request's deadline. It records a
 // longer one, and keeps the client from repeating a request before that time.
 func (a *authority) RoundTrip(r *http.Request) (*http.Response, error) {
-	if a.overloaded {
+	asksForRenewalInfo := a.issuing && r.Method == http.MethodGet // the client has the directory, and signs all else
+	switch {
+	case asksForRenewalInfo && a.inDownload:
+		header := http.Header{"Content-Type": {"application/json"}}
+		return &http.Response{StatusCode: http.StatusOK, Header: header, Body: io.NopCloser(strings.NewReader(pastWindow))}, nil
+	case a.overloaded:
 		return nil, errOverloaded
+	case asksForRenewalInfo:
+		return a.transport.RoundTrip(r)
 	}
 	deadline, _ := r.Context().Deadline()
 	for least := time.Second; ; least *= 2 {

@@ -1,6 +1,8 @@
 package acme
 
 import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
 	"io"
 	"net/http"
 	"strings"
@@ -30,6 +32,49 @@ func TestPauseAtTheDownloadCostsNoCertificate(t *testing.T) {
 	m.mustServe(www)
 	if authority.wantIssued(t, 1); !refused.Load() {
 		t.Error("the authority has not paused")
+	}
+}
+
+func TestOrderedCertificateHasAP384Key(t *testing.T) {
+	t.Parallel()
+	m, _ := newMesh(t, startPebble(t, 90*day, false).directory)
+	m.after(0)
+	if key, ok := m.mustServe(www).PublicKey.(*ecdsa.PublicKey); !ok || key.Curve != elliptic.P384() {
+		t.Errorf("the key is %v", key)
+	}
+}
+
+func TestRenewalInfoIsNotWaitedOut(t *testing.T) {
+	needs.Slow(t)
+	t.Parallel()
+	for name, respond := range map[string]http.HandlerFunc{
+		"503":  func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) },
+		"hang": func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() },
+		"Retry-After": func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Retry-After", "60")
+			w.WriteHeader(http.StatusTooManyRequests)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			authority := startPebble(t, 90*day, false)
+			var asked atomic.Int32
+			authority.intercept = func(w http.ResponseWriter, r *http.Request) bool {
+				if !strings.Contains(r.URL.Path, "renewalInfo") {
+					return false
+				}
+				asked.Add(1)
+				respond(w, r)
+				return true
+			}
+			m, _ := newMesh(t, authority.directory)
+			m.after(0)
+			m.mustServe(www)
+			authority.wantIssued(t, 1)
+			if asked.Load() != 1 {
+				t.Errorf("%d requests for renewal information, want 1", asked.Load())
+			}
+		})
 	}
 }
 

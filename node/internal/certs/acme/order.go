@@ -127,7 +127,7 @@ func (x *order) obtain(ctx context.Context, ca *authority) (none issuedCert, err
 	if err := x.logIn(ctx, ca); err != nil {
 		return none, err
 	}
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	key, err := ecdsa.GenerateKey(elliptic.P384(), rand.Reader)
 	if err != nil {
 		return none, err
 	}
@@ -153,7 +153,7 @@ func (x *order) obtain(ctx context.Context, ca *authority) (none issuedCert, err
 // download fetches a certificate and the time to renew it: the one that the authority suggests, or else after
 // two thirds of the lifetime.
 func download(ctx context.Context, ca *authority, url string, key *ecdsa.PrivateKey) (c issuedCert, err error) {
-	found, err := ca.client.GetCertificateChain(ctx, ca.account, url)
+	found, err := ca.getChains(ctx, url)
 	if err != nil {
 		return c, err
 	}
@@ -168,7 +168,7 @@ func download(ctx context.Context, ca *authority, url string, key *ecdsa.Private
 	if c.heldCert, err = newHeldCert(c.chain, der); err != nil {
 		return issuedCert{}, fmt.Errorf("the issued certificate is invalid: %w", err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, upkeepTimeout)
+	ctx, cancel := context.WithTimeout(ctx, renewalInfoTimeout)
 	defer cancel()
 	c.renew = defaultRenewalTime(c.leaf)
 	if hint, err := ca.client.GetRenewalInfo(ctx, c.leaf); err == nil && hint.SelectedTime.After(c.leaf.NotBefore) && hint.SelectedTime.Before(c.leaf.NotAfter) {
