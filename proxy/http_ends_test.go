@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -89,6 +90,22 @@ func TestH2CBackendDoesNotProcessACall(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestH2CRefusalCountsAfterAnotherStreamsReset: only the call that the backend has found malformed fails.
+func TestH2CRefusalCountsAfterAnotherStreamsReset(t *testing.T) {
+	var messages atomic.Int32
+	refusing := scriptedBackend(t, func(conn net.Conn, _ *bufio.Reader) {
+		refuseMessages(conn, func(frames *http2.Framer, stream uint32) error {
+			if messages.Add(1) > 1 {
+				return frames.WriteRSTStream(stream, http2.ErrCodeRefusedStream)
+			}
+			const otherStream = 1001
+			return errors.Join(frames.WriteRSTStream(otherStream, http2.ErrCodeProtocol), frames.WriteRSTStream(stream, http2.ErrCodeRefusedStream))
+		})
+	})
+	r := startSites(t, setup{targets: []target{refusing, webBackend(t, "b", saying("done")).at(1)}}, h2cSite())
+	r.browser(t, "HTTP/2.0").do(t, http.MethodPost, "/", strings.NewReader("hi")).expect(t, 200, "done")
 }
 
 // refuseMessages plays an h2c server that calls refuse for each DATA frame.
