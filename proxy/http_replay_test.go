@@ -310,3 +310,25 @@ func TestAReplayAsksForJustItsSleepingTenant(t *testing.T) {
 		t.Errorf("the demands %+v are left", left)
 	}
 }
+
+func TestNoVisitorSeesAReplayInJSON(t *testing.T) {
+	const replayType, secret = "application/vnd.fly.replay+json", "a token"
+	app := func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/second" && r.Header.Get("Fly-Replay-Src") == "" {
+			w.Header().Set("Fly-Replay", "instance=router")
+		}
+		w.Header().Set("Content-Type", r.Header.Get("Type"))
+		fmt.Fprint(w, secret)
+	}
+	r, b := startRouter(t, site("web"), app)
+	for _, path := range []string{"/", "/second"} {
+		for _, contentType := range []string{replayType, replayType + " ; charset=utf-8", strings.ToUpper(replayType)} {
+			if got := b.get(t, path, "Type", contentType); got.status != http.StatusBadGateway || strings.Contains(got.text, secret) {
+				t.Errorf("%s as %s: %d %q", path, contentType, got.status, got.text)
+			}
+		}
+		b.get(t, path, "Type", "application/json").expect(t, 200, secret)
+	}
+	r.setServices(nil, site("web"))
+	r.browser(t, "HTTP/1.1").get(t, "/", "Type", replayType).expect(t, 200, secret)
+}
