@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"crypto/elliptic"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -38,7 +39,7 @@ type webAppJob struct {
 
 // listen returns a listener for each kind of endpoint.
 func (j webAppJob) listen() ([]net.Listener, error) {
-	if err := writeCertificate(j.Dir); err != nil {
+	if err := writeCertificate(j.Dir, elliptic.P256()); err != nil {
 		return nil, err
 	}
 	cert, errCert := tls.LoadX509KeyPair(filepath.Join(j.Dir, "site.pem"), filepath.Join(j.Dir, "site.pem"))

@@ -38,6 +38,7 @@ type loadJob struct {
 	Conns   int              // at a time; for jobHold: in total
 	Workers int
 	TLS     bool // for jobConnect, jobRequest and jobStream
+	Resume  bool // with TLS: each client resumes its last session
 	Reset   bool // close with a reset (SO_LINGER 0) instead of a FIN
 	Warm    time.Duration
 	Window  time.Duration    // the time that is measured; for jobHold: the time limit

@@ -33,15 +33,15 @@ func (t *target) addTwin(l layer, command commandFunc) {
 	twin := &target{name: t.name, layer: l}
 	t.twins[l] = twin
 	twin.command = func(ctx context.Context, dir string, listen netip.AddrPort, backends []netip.AddrPort, free *ports) (*exec.Cmd, error) {
-		if err := writeCertificate(filepath.Join(dir, "certs")); err != nil {
+		if err := writeCertificate(filepath.Join(dir, "certs"), t.curve); err != nil {
 			return nil, err
 		}
 		return command(ctx, dir, listen, backends, free)
 	}
 }
 
-func writeCertificate(dir string) error {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+func writeCertificate(dir string, curve elliptic.Curve) error {
+	key, err := ecdsa.GenerateKey(curve, rand.Reader)
 	if err != nil {
 		return err
 	}

@@ -45,6 +45,7 @@ type config struct {
 	parallel      int      // trials at a time
 	edgeproxy     string   // path of a built binary; empty: build ./cmd/edgeproxy
 	before        string   // path of an earlier build, which is measured too; or empty
+	p384          bool     // the proxies' certificates have P-384 keys, not P-256
 	json          bool
 	sharedNetwork bool          // stay in the network namespace that bench was started in
 	network       string        // the network namespace in use: "own" or "shared"
@@ -131,6 +132,7 @@ func parseFlags(args []string) (config, error) {
 	flags.IntVar(&cfg.parallel, "parallel", 36, "sites that run at the same time in overload and outliers")
 	flags.StringVar(&cfg.edgeproxy, "edgeproxy", "", "path of a built edgeproxy (default: build ./cmd/edgeproxy)")
 	flags.StringVar(&cfg.before, "before", "", "path of an earlier build of edgeproxy, to measure beside it")
+	flags.BoolVar(&cfg.p384, "p384", false, "give the proxies certificates with P-384 keys, as edgeproxy orders them, instead of P-256")
 	flags.BoolVar(&cfg.json, "json", false, "print JSON with the figures of every round instead of the table")
 	flags.BoolVar(&cfg.sharedNetwork, "shared-network", false, "stay in this network namespace, where firewalls and connection tracking weigh on the figures")
 	if err := flags.Parse(args); err != nil {

@@ -57,11 +57,11 @@ type measure struct {
 func allMeasures() []measure {
 	return slices.Concat([]measure{
 		{
-			name: "connections", windowed: true, measureOne: churnMeasure("connections", false),
+			name: "connections", windowed: true, measureOne: churnMeasure("connections", loadJob{}),
 			figures: churnFigures("connections", "connect, request, reply, close"),
 		},
 		{
-			name: "resets", windowed: true, measureOne: churnMeasure("resets", true),
+			name: "resets", windowed: true, measureOne: churnMeasure("resets", loadJob{Reset: true}),
 			figures: churnFigures("resets", "connect, request, reply, reset"),
 		},
 		{
@@ -205,12 +205,13 @@ func (res loadResult) rates(key string) sample {
 	return s
 }
 
-func churnMeasure(key string, reset bool) func(context.Context, *rig, *instance) (outcome, error) {
+func churnMeasure(key string, job loadJob) func(context.Context, *rig, *instance) (outcome, error) {
 	return func(ctx context.Context, r *rig, in *instance) (outcome, error) {
 		if err := checkTracking(warmUpTime(r.cfg.window) + r.cfg.window); err != nil {
 			return outcome{}, err
 		}
-		res, out, err := r.runWindow(ctx, in, loadJob{Kind: jobConnect, Conns: r.cfg.conns, Reset: reset})
+		job.Kind, job.Conns = jobConnect, r.cfg.conns
+		res, out, err := r.runWindow(ctx, in, job)
 		if err == nil {
 			out.figures = res.rates(key)
 		}

@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"crypto/elliptic"
 	"database/sql"
 	"errors"
 	"fmt"
@@ -55,6 +56,7 @@ type target struct {
 	sources  []netip.Addr     // addresses of its clients; no other target has them
 	command  commandFunc      // nil for direct: clients connect to the backends
 	program  string           // replaces command for layerQueue
+	curve    elliptic.Curve   // of the keys of its twins' certificates
 
 	layer layer
 	twins map[layer]*target // the same program as a proxy for other layers
@@ -91,9 +93,13 @@ func findTargets(ctx context.Context, cfg config, dir string) ([]*target, error)
 	if cfg.before != "" {
 		wanted = append(slices.Clone(wanted), edgeproxyBefore)
 	}
+	curve := elliptic.P256()
+	if cfg.p384 {
+		curve = elliptic.P384()
+	}
 	var out []*target
 	for _, name := range wanted {
-		t := &target{name: name, twins: make(map[layer]*target)}
+		t := &target{name: name, curve: curve, twins: make(map[layer]*target)}
 		var err error
 		switch name {
 		case edgeproxy, edgeproxyWebsite, edgeproxyRoutes, edgeproxyLimit, edgeproxyRetry, edgeproxyStateless, edgeproxyQueue, edgeproxyMatch:

@@ -5,6 +5,7 @@ package main
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -18,8 +19,12 @@ import (
 func tlsMeasures() []measure {
 	return []measure{
 		{
-			name: "tls-handshakes", layer: layerTLS, windowed: true, measureOne: churnMeasure("tls-handshakes", false),
+			name: "tls-handshakes", layer: layerTLS, windowed: true, measureOne: churnMeasure("tls-handshakes", loadJob{}),
 			figures: churnFigures("tls-handshakes", "TLS: full handshake, request, close"),
+		},
+		{
+			name: "tls-resumed", layer: layerTLS, windowed: true, measureOne: churnMeasure("tls-resumed", loadJob{Resume: true}),
+			figures: churnFigures("tls-resumed", "TLS: resumed handshake, request, close"),
 		},
 		{
 			name: "tls-requests", layer: layerTLS, windowed: true, measureOne: requestsMeasure("tls-requests"),
@@ -79,17 +84,23 @@ func echo(c net.Conn, limit time.Duration) error {
 
 // tlsClient is a worker that keeps one TLS connection busy.
 type tlsClient struct {
-	kind   string // of the job
-	to     netip.AddrPort
-	dialer tls.Dialer
-	counts tally
+	kind      string // of the job
+	resumes   bool
+	hasTicket bool // it has read a reply, which follows the ticket
+	to        netip.AddrPort
+	dialer    tls.Dialer
+	counts    tally
 }
 
 func newTLSClients(j loadJob) (out []worker) {
 	for i := range j.Conns {
 		from := &net.TCPAddr{IP: j.Sources[i%len(j.Sources)].AsSlice()}
-		out = append(out, &tlsClient{kind: j.Kind, to: j.Addrs[0], counts: tally{hist: []*histogram{new(histogram)}},
-			dialer: tls.Dialer{Config: clientTLS(), NetDialer: &net.Dialer{LocalAddr: from, Timeout: progressTimeout, KeepAlive: -1}}})
+		cfg := clientTLS()
+		if j.Resume {
+			cfg.ClientSessionCache = tls.NewLRUClientSessionCache(1)
+		}
+		out = append(out, &tlsClient{kind: j.Kind, resumes: j.Resume, to: j.Addrs[0], counts: tally{hist: []*histogram{new(histogram)}},
+			dialer: tls.Dialer{Config: cfg, NetDialer: &net.Dialer{LocalAddr: from, Timeout: progressTimeout, KeepAlive: -1}}})
 	}
 	return out
 }
@@ -113,6 +124,9 @@ func (c *tlsClient) useConnection(job *jobState) error {
 		return err
 	}
 	defer conn.Close()
+	if c.resumes && c.hasTicket && !conn.(*tls.Conn).ConnectionState().DidResume {
+		return errors.New("the proxy has not resumed the session")
+	}
 	if c.kind == jobStream {
 		return c.receive(conn, job)
 	}
@@ -120,6 +134,7 @@ func (c *tlsClient) useConnection(job *jobState) error {
 		if err := echo(conn, progressTimeout); err != nil {
 			return err
 		}
+		c.hasTicket = true
 		if c.countOp(job) {
 			c.counts.hist[0].add(time.Since(start))
 		}
