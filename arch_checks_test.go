@@ -206,6 +206,25 @@ func TestFewFilesNameAGuard(t *testing.T) {
 	}
 }
 
+// A process that closes a descriptor of its database loses SQLite's locks, and any name can be a link to that file.
+func TestAPOPReadsFilesThroughPackageDisk(t *testing.T) {
+	opensByName := regexp.MustCompile(`(?m)^[^/\n]*\b(os\.(Open|ReadFile)|tls\.LoadX509KeyPair)\([^"]`) // a literal is a file of the system
+	exempt := patterns{"cmd/...", "bench/...", "cluster-tests/...", "internal/disk", "internal/sys", "internal/testkit/...", "wg/device"}
+	const lockFile = "node/internal/installation/lock.go" // it stays open
+	for _, p := range packages(t) {
+		for _, name := range p.GoFiles {
+			file := filepath.Join(p.name(), name)
+			source, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if opensByName.Match(source) && !exempt.has(p.name()) && file != lockFile {
+				t.Errorf("%s opens a file by itself: use disk.Open or disk.ReadFile", file)
+			}
+		}
+	}
+}
+
 // mayReadAllBackends has the files that do so for a request about all of them, or after a rare event.
 var mayReadAllBackends = []string{
 	"mesh/snapshot.go", "proxy/route/table.go", "health/monitor/assign.go", "node/internal/dns/relayed.go",

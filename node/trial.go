@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/config"
+	"github.com/edgeproxy/edgeproxy/internal/disk"
 	"github.com/edgeproxy/edgeproxy/node/internal/listeners"
 	"github.com/rs/zerolog"
 	"golang.org/x/sys/unix"
@@ -88,7 +89,7 @@ func copyIdentity(from, to string) error {
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
-		body, readErr := os.ReadFile(from + suffix)
+		body, readErr := disk.ReadFile(from + suffix)
 		if err := cmp.Or(err, readErr); err != nil {
 			return err
 		}

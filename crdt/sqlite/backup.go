@@ -61,7 +61,7 @@ func (s *Store) writeBackup(ctx context.Context, from *conn, path string) (err e
 // detach marks the file as a copy, so that it is not taken for the original, and removes
 // the telemetry, which describes the moment of the backup.
 func detach(ctx context.Context, path string, busy time.Duration) error {
-	c, err := connect(ctx, uri(path, "rw"), busy)
+	c, err := connect(ctx, path, "rw", busy)
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func detach(ctx context.Context, path string, busy time.Duration) error {
 
 // syncFile syncs a file or directory to disk.
 func syncFile(path string) error {
-	f, err := os.Open(path)
+	f, err := disk.OpenEvenIfClaimed(path)
 	if err != nil {
 		return err
 	}

@@ -37,7 +37,7 @@ func Copy(ctx context.Context, from, to string) error {
 // a file that it has never written.
 func Strip(ctx context.Context, path string) error {
 	s := &Store{path: path, busyTimeout: busyTimeout}
-	c, err := connect(ctx, uri(path, "rw"), busyTimeout)
+	c, err := connect(ctx, path, "rw", busyTimeout)
 	if err != nil {
 		return s.explain("open", err)
 	}

@@ -10,6 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/disk"
 )
 
 // checkIntegrity returns ErrDamaged if SQLite finds damage in the file. It checks the
@@ -144,7 +146,7 @@ func isLogRemoved(log string) bool {
 }
 
 func copyLog(from, to string) (err error) {
-	in, err := os.Open(from)
+	in, err := disk.OpenEvenIfClaimed(from)
 	if err != nil {
 		return err
 	}

@@ -43,7 +43,7 @@ func checkReplicaSchema(ctx context.Context, c *conn) (wrong string, err error) 
 // replicaColumns returns the columns of the replica's tables, as in a new file.
 var replicaColumns = sync.OnceValues(func() (map[string][]column, error) {
 	ctx := context.Background()
-	c, err := connect(ctx, "file::memory:?mode=memory", 0)
+	c, err := connect(ctx, ":memory:", "memory", 0)
 	if err != nil {
 		return nil, err
 	}

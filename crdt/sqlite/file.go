@@ -11,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/disk"
 )
 
 // identity identifies a file and its state. It differs after the file was replaced or
@@ -24,8 +26,7 @@ type identity struct {
 
 func (i identity) sameFile(o identity) bool { return i.dev == o.dev && i.ino == o.ino }
 
-// identify returns the identity without opening the file. Closing any descriptor of a
-// database releases all locks of this process on it (POSIX fcntl locks).
+// identify returns the identity without opening the file.
 func identify(path string) (identity, error) {
 	fi, err := os.Stat(path)
 	if err != nil {
@@ -69,9 +70,6 @@ func checkPath(path string) error {
 // true only if that is certain: the content is not an SQLite database, or is one without a
 // write-ahead log, which our file cannot become while it is open. Otherwise the log is
 // kept, because it contains commits of other programs.
-//
-// It opens and closes the file, which releases all locks of this process on it. So call it
-// only just before closing the connections.
 func isOverwritten(path string) bool {
 	isDatabase, logged, err := readHeader(path)
 	return err == nil && !(isDatabase && logged)
@@ -80,7 +78,7 @@ func isOverwritten(path string) bool {
 // readHeader reports whether the file is an SQLite database, and whether that has a
 // write-ahead log.
 func readHeader(path string) (isDatabase, logged bool, err error) {
-	f, err := os.Open(path)
+	f, err := disk.OpenEvenIfClaimed(path)
 	if err != nil {
 		return false, false, err
 	}

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/disk"
 )
 
 // movedFile is a database that was moved over the open one, with a copy of its content. A program
@@ -40,11 +42,11 @@ func copyMoved(log string) (*movedFile, error) {
 		return nil, nil
 	}
 	m := &movedFile{path: strings.TrimSuffix(log, "-wal")}
-	from, err := os.Open(m.path)
+	from, err := disk.OpenEvenIfClaimed(m.path)
 	if err != nil {
 		return nil, err
 	}
-	defer from.Close() // this process has no locks on the file yet
+	defer from.Close()
 	if m.original, err = from.Stat(); err != nil {
 		return nil, err
 	}
@@ -88,12 +90,12 @@ func (m *movedFile) remove() { _ = removeIfExists(m.copy) }
 
 // sameContent reports whether two files are equal.
 func sameContent(a, b string) (bool, error) {
-	fa, err := os.Open(a)
+	fa, err := disk.OpenEvenIfClaimed(a)
 	if err != nil {
 		return false, err
 	}
 	defer fa.Close()
-	fb, err := os.Open(b)
+	fb, err := disk.OpenEvenIfClaimed(b)
 	if err != nil {
 		return false, err
 	}

@@ -13,7 +13,7 @@ import (
 // again since would be refused.
 func KeepPOPKeys(ctx context.Context, copied, current string) error {
 	s := &Store{path: copied, busyTimeout: busyTimeout}
-	c, err := connect(ctx, uri(copied, "rw"), busyTimeout)
+	c, err := connect(ctx, copied, "rw", busyTimeout)
 	if err != nil {
 		return s.explain("open", err)
 	}
@@ -71,7 +71,7 @@ func popKeys(ctx context.Context, path string) (keys [][]any, err error) {
 	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
-	c, err := connect(ctx, uri(path, "ro"), busyTimeout)
+	c, err := connect(ctx, path, "ro", busyTimeout)
 	if err == nil {
 		defer c.Close()
 		err = c.eachRow(ctx, func(rows *sql.Rows) error {

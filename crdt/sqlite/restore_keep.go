@@ -17,7 +17,7 @@ import (
 // are removed, because they would count as written now on every POP.
 func KeepAccess(ctx context.Context, copied, current string, asWritten bool) error {
 	s := &Store{path: copied, busyTimeout: busyTimeout}
-	c, err := connect(ctx, uri(copied, "rw"), busyTimeout)
+	c, err := connect(ctx, copied, "rw", busyTimeout)
 	if err != nil {
 		return s.explain("open", err)
 	}
@@ -52,7 +52,7 @@ func keptRows(t Table) string {
 
 // copyRows copies the rows of one table from the file current to c. A damaged file counts as empty.
 func copyRows(ctx context.Context, c *conn, t Table, current string) error {
-	from, err := connect(ctx, uri(current, "ro"), busyTimeout)
+	from, err := connect(ctx, current, "ro", busyTimeout)
 	if err != nil {
 		return unlessDamaged(ctx, err)
 	}
@@ -105,7 +105,7 @@ func unlessDamaged(ctx context.Context, err error) error {
 
 // IsReplica reports whether a file has records and triggers, so that Restore can write to it.
 func IsReplica(ctx context.Context, path string) bool {
-	c, err := connect(ctx, uri(path, "ro"), busyTimeout)
+	c, err := connect(ctx, path, "ro", busyTimeout)
 	if err != nil {
 		return false
 	}

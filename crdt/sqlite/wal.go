@@ -6,7 +6,8 @@ import (
 	"errors"
 	"io"
 	"io/fs"
-	"os"
+
+	"github.com/edgeproxy/edgeproxy/internal/disk"
 )
 
 // The write-ahead log is a header and frames. Each frame is a page with a checksum over
@@ -23,7 +24,7 @@ const (
 // ignores, because they or an earlier frame are damaged. It is 0 for a log that ends within
 // a transaction, and for old frames from before the last restart of the log.
 func lostFrames(log string) (int, error) {
-	f, err := os.Open(log)
+	f, err := disk.OpenEvenIfClaimed(log)
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil
 	}

@@ -6,6 +6,8 @@ import (
 	"io"
 	"io/fs"
 	"os"
+
+	"github.com/edgeproxy/edgeproxy/internal/disk"
 )
 
 // maxFile limits the size of a file in bytes, so that a wrong path (a disk image, a video) does not take all memory.
@@ -37,7 +39,7 @@ func readRegular(path string) ([]byte, os.FileInfo, error) {
 	case !info.Mode().IsRegular():
 		return nil, nil, errors.New("the path is not a regular file: give the path of an .mmdb file")
 	}
-	f, err := os.Open(path)
+	f, err := disk.Open(path)
 	if err != nil {
 		return nil, nil, withoutPath(err)
 	}

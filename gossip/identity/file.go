@@ -5,6 +5,8 @@ import (
 	"io"
 	"io/fs"
 	"os"
+
+	"github.com/edgeproxy/edgeproxy/internal/disk"
 )
 
 // maxFileSize limits the size of files that are read. The largest keyring is smaller.
@@ -19,7 +21,7 @@ func readSecretFile(path string) ([]byte, error) {
 	} else if !info.Mode().IsRegular() { // checked before opening, because a FIFO would block
 		return nil, fmt.Errorf("%s is not a regular file", path)
 	}
-	f, err := os.Open(path)
+	f, err := disk.Open(path)
 	if err != nil {
 		return nil, err
 	}

@@ -71,7 +71,7 @@ func readSnapshot(path string) (addrs map[string]netip.AddrPort, invalidLines in
 	} else if err == nil && !fi.Mode().IsRegular() {
 		return addrs, 0, fmt.Errorf("cannot read the saved POP addresses: %s is not a regular file", path)
 	}
-	file, err := os.Open(path)
+	file, err := disk.Open(path)
 	if err != nil {
 		return addrs, 0, fmt.Errorf("cannot read the saved POP addresses: %w", err)
 	}

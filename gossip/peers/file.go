@@ -6,8 +6,9 @@ import (
 	"fmt"
 	"io/fs"
 	"maps"
-	"os"
 	"reflect"
+
+	"github.com/edgeproxy/edgeproxy/internal/disk"
 )
 
 // file stores POPs by name.
@@ -20,7 +21,7 @@ type file struct {
 // load returns a map that is not nil, also with an error.
 func (f *file) load() (map[string]peer, error) {
 	peers := map[string]peer{}
-	body, err := os.ReadFile(f.path)
+	body, err := disk.ReadFile(f.path)
 	if err == nil {
 		err = json.Unmarshal(body, &f.saved)
 	}

@@ -119,7 +119,7 @@ func (path file) scan(visit func(record, *Request)) error {
 
 // scanRecords calls visit for each record in the first bytes of the file, if there is a file.
 func (path file) scanRecords(bytes int64, visit func(record)) (hasSkipped bool, _ error) {
-	f, err := os.Open(string(path))
+	f, err := disk.Open(string(path))
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	} else if err != nil {

@@ -80,7 +80,7 @@ func isOfLaterVersion(f *os.File) bool {
 
 // sync makes the file survive a loss of power, if it can.
 func (path monthFile) sync() {
-	if f, err := os.Open(string(path)); err == nil {
+	if f, err := disk.Open(string(path)); err == nil {
 		_ = f.Sync()
 		f.Close()
 	}

@@ -48,7 +48,7 @@ func (k *keyFile) open() error {
 	if err := identity.KeepFromOthers(k.path, info.Mode()); err != nil {
 		return fmt.Errorf("cannot use this POP's WireGuard key: %w", err)
 	}
-	body, err := os.ReadFile(k.path)
+	body, err := disk.ReadFile(k.path)
 	if err != nil {
 		return fmt.Errorf("cannot read this POP's WireGuard key: %w", err)
 	}

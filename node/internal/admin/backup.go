@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/disk"
 )
 
 // WriteBackup writes a consistent copy of a database to to. If this process has the database open, use
@@ -40,7 +41,7 @@ func writeCopy(db string, to io.Writer, makeCopy func(path string) error) (first
 }
 
 // openCopyIn returns the file that makeCopy has created in dir. Its name is removed already.
-func openCopyIn(dir string, makeCopy func(path string) error) (*os.File, error) {
+func openCopyIn(dir string, makeCopy func(path string) error) (*disk.File, error) {
 	tmp, err := os.MkdirTemp(dir, ".edgeproxy-backup-*")
 	if pe, ok := errors.AsType[*fs.PathError](err); ok {
 		return nil, fmt.Errorf("cannot create a temporary copy in the database's directory %s: %w", dir, pe.Err)
@@ -53,5 +54,5 @@ func openCopyIn(dir string, makeCopy func(path string) error) (*os.File, error) 
 	if err := makeCopy(copied); err != nil {
 		return nil, err
 	}
-	return os.Open(copied)
+	return disk.Open(copied)
 }

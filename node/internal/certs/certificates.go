@@ -16,11 +16,11 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
-	"os"
 	"sync"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/gossip/poptags"
+	"github.com/edgeproxy/edgeproxy/internal/disk"
 	"github.com/edgeproxy/edgeproxy/internal/dnsprovider"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/certs/acme"
@@ -51,7 +51,7 @@ func Open(dir string, log zerolog.Logger) (*Certificates, error) {
 // TrustAuthority reads a PEM file with the authorities that may sign the TLS certificate of the ACME
 // server itself. Without it, these are the system's authorities.
 func (c *Certificates) TrustAuthority(file string) error {
-	text, err := os.ReadFile(file)
+	text, err := disk.ReadFile(file)
 	if err != nil {
 		return err
 	}

@@ -2,9 +2,10 @@ package hostnames
 
 import (
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
+
+	"github.com/edgeproxy/edgeproxy/internal/disk"
 )
 
 // Docker itself answers for the name of a running container. If such a name does not resolve, the container has
@@ -24,7 +25,7 @@ func (r *Resolver) isContainer(name string, addr netip.Addr) bool {
 
 // asksDocker reports whether the first DNS server is Docker's.
 func (r *Resolver) asksDocker() bool {
-	conf, _ := os.ReadFile(r.resolvConf) // Docker always provides the file, and changes it when the container joins a network
+	conf, _ := disk.ReadFile(r.resolvConf) // Docker always provides the file, and changes it when the container joins a network
 	for line := range strings.Lines(string(conf)) {
 		if words := strings.Fields(line); len(words) > 1 && words[0] == "nameserver" {
 			return words[1] == dockerResolver

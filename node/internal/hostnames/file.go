@@ -3,7 +3,6 @@ package hostnames
 import (
 	"encoding/json"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 
@@ -29,7 +28,7 @@ func (s savedAddrs) add(name string, a answer) {
 // load returns the answers in the file. It ignores errors, because DNS has the addresses too.
 func load(cfg Config) map[string]answer {
 	var saved savedAddrs
-	if body, err := os.ReadFile(cfg.File); err != nil || json.Unmarshal(body, &saved) != nil {
+	if body, err := disk.ReadFile(cfg.File); err != nil || json.Unmarshal(body, &saved) != nil {
 		saved = nil
 	}
 	answers := map[string]answer{}

@@ -2,6 +2,7 @@ package installation
 
 import (
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -20,6 +21,9 @@ import (
 // OpenDatabase returns an error and keeps the file, because parts may be readable. repaired describes the
 // damage, if there was any. now is this machine's clock.
 func (i *Installation) OpenDatabase(ctx context.Context, cfg *config.Config, now func() time.Time, log zerolog.Logger) (store *sqlite.Store, repaired string, err error) {
+	if os.Getenv("SSL_CERT_DIR") != "" {
+		_, _ = x509.SystemCertPool() // it opens all files of that directory once, which must not drop the database's locks later
+	}
 	path := cfg.DBPath
 	_, logErr := os.Stat(path + "-wal")
 	if store, err = i.open(ctx, path); err == nil {

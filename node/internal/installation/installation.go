@@ -71,7 +71,7 @@ type installationFile struct {
 func Open(cfg *config.Config, now time.Time) (*Installation, error) {
 	i := &Installation{path: cfg.DBPath + ".node"}
 	var f installationFile
-	switch body, err := os.ReadFile(i.path); {
+	switch body, err := disk.ReadFile(i.path); {
 	case err == nil:
 		if err := json.Unmarshal(body, &f); err != nil || f.Node == "" {
 			return nil, fmt.Errorf("cannot use %s: the file does not contain this POP's name: restore the file, or remove it to get a new name", i.path)

@@ -26,7 +26,7 @@ func leftFile(db string) string { return db + ".left" }
 
 // MarkLeft records that the POP of a database has left the mesh.
 func MarkLeft(db string) error {
-	boot, _ := os.ReadFile(bootID) // without it, every start counts as one by an operator
+	boot, _ := disk.ReadFile(bootID) // without it, every start counts as one by an operator
 	return disk.WriteFile(leftFile(db), boot, 0o600)
 }
 
@@ -34,14 +34,14 @@ func MarkLeft(db string) error {
 // a reboot, by the restart policy of a container, or by socket activation. drain is the time that the POP takes to
 // stop. It changes nothing.
 func CheckLeft(db string, drain time.Duration, isSocketActivated bool) error {
-	leftIn, err := os.ReadFile(leftFile(db))
+	leftIn, err := disk.ReadFile(leftFile(db))
 	if err != nil {
 		return nil
 	}
 	if isSocketActivated {
 		return fmt.Errorf("%w; each client starts it until you disable and stop its socket units, or to join again delete %s", ErrLeft, leftFile(db))
 	}
-	boot, _ := os.ReadFile(bootID)
+	boot, _ := disk.ReadFile(bootID)
 	info, err := os.Stat(leftFile(db))
 	restarted := err == nil && isContainer() && time.Since(info.ModTime()) < drain+restartTime
 	if restarted || !bytes.Equal(boot, leftIn) {

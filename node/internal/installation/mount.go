@@ -1,10 +1,11 @@
 package installation
 
 import (
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/edgeproxy/edgeproxy/internal/disk"
 )
 
 // networkFileSystems are the types of file systems without the locks and shared memory that SQLite needs.
@@ -36,7 +37,7 @@ func mountOf(path string) (resolved, point, kind string) {
 	if target, err := filepath.EvalSymlinks(resolved); err == nil {
 		resolved = target
 	}
-	mounts, _ := os.ReadFile(mountInfo)
+	mounts, _ := disk.ReadFile(mountInfo)
 	for line := range strings.Lines(string(mounts)) {
 		mount, source, _ := strings.Cut(line, " - ")
 		if fields := strings.Fields(mount); len(fields) > 4 {

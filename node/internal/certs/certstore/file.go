@@ -3,6 +3,8 @@ package certstore
 import (
 	"crypto"
 	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/asn1"
 	"encoding/base64"
 	"errors"
 	"fmt"
@@ -13,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/disk"
 	"github.com/edgeproxy/edgeproxy/internal/human"
 )
 
@@ -57,7 +60,7 @@ func (f *file) read(path string) error {
 	if !f.info.Mode().IsRegular() {
 		return errors.New("the certificate or key path is not a regular file") // opening a pipe would block
 	}
-	r, err := os.Open(path)
+	r, err := disk.Open(path)
 	if err != nil {
 		return err
 	}
@@ -141,6 +144,9 @@ func namesOf(c *x509.Certificate) []string {
 
 func (f *file) addKey(der []byte) error {
 	key, err := x509.ParsePKCS8PrivateKey(der)
+	if err != nil && isPKCS8(der) {
+		return fmt.Errorf("the private key is not an RSA, ECDSA, Ed25519 or ML-DSA key in a supported form: %w", err)
+	}
 	if err != nil {
 		key, err = x509.ParsePKCS1PrivateKey(der)
 	}
@@ -149,10 +155,21 @@ func (f *file) addKey(der []byte) error {
 	}
 	signer, ok := key.(crypto.Signer)
 	if err != nil || !ok {
-		return errors.New("the private key is not an RSA, ECDSA or Ed25519 key in PKCS #8, PKCS #1 or SEC 1")
+		return errors.New("the private key is not an RSA, ECDSA, Ed25519 or ML-DSA key in PKCS #8, PKCS #1 or SEC 1")
 	}
 	f.keys[keyID(signer.Public())] = signer
 	return nil
+}
+
+// isPKCS8 reports whether der has the outer structure of a key in PKCS #8, of any algorithm.
+func isPKCS8(der []byte) bool {
+	var key struct {
+		Version    int
+		Algorithm  pkix.AlgorithmIdentifier
+		PrivateKey []byte
+	}
+	_, err := asn1.Unmarshal(der, &key)
+	return err == nil
 }
 
 // keyID returns a text that is the same for equal public keys.

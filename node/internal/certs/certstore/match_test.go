@@ -7,6 +7,7 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
+	"encoding/hex"
 	"encoding/pem"
 	"math/big"
 	"os"
@@ -112,6 +113,7 @@ func TestUnusedFileHasItsReason(t *testing.T) {
 	c, other := issue(t), issue(t)
 	type files = map[string]string
 	encrypted := strings.Replace(c.key, "-----\n", "-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-128-CBC,00\n\n", 1)
+	expandedMLDSA, _ := hex.DecodeString("3014020100300b060960864801650304031104023000") // PKCS #8 with a sequence in the place of the seed
 	for _, test := range []struct {
 		file, reason string
 		files        files
@@ -123,6 +125,7 @@ func TestUnusedFileHasItsReason(t *testing.T) {
 		{"a.pem", "no private key", files{"a.pem": c.root + c.ca + c.leaf}},
 		{"a.pem", "block 1 (CERTIFICATE) is invalid", files{"a.pem": strings.Replace(c.leaf, "M", "?", 1) + c.key}},
 		{"privkey.pem", "the private key has no certificate", files{"privkey.pem": c.key, "chain.pem": c.ca}},
+		{"a.crt", "ml-dsa.output_formats=seed-only", files{"a.crt": c.leaf, "a.key": inPEM("PRIVATE KEY", expandedMLDSA)}},
 		{"a.pfx", "PKCS #12", files{"a.pfx": "x"}},
 	} {
 		t.Run(test.reason, func(t *testing.T) {

@@ -7,23 +7,20 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+
+	"github.com/edgeproxy/edgeproxy/internal/disk"
 )
 
 // Access says what a POP may read. It is immutable.
 type Access struct {
-	roots   []string          // without links
-	private map[fileID]string // the private files and all directories above them, each with its path
+	roots   []string               // without links
+	private map[disk.FileID]string // the private files and all directories above them, each with its path
 
 	linkRoots     []string // without links
 	obeysHtaccess bool
 }
 
-// fileID identifies a file or directory, also behind a bind mount or a hard link.
-type fileID struct{ device, inode uint64 }
-
 func statOf(info fs.FileInfo) *syscall.Stat_t { return info.Sys().(*syscall.Stat_t) }
-
-func idOf(info fs.FileInfo) fileID { return fileID{uint64(statOf(info).Dev), statOf(info).Ino} }
 
 // NewAccess returns the access to everything below the roots. It follows their links now, and never again. A root with
 // a link of another user than root and this process's matches nothing: a user that deploys must not be able to move it.
@@ -71,7 +68,7 @@ const privateDepth = 2
 // Except returns the access to a's roots without these files and directories, as they are now. It ignores those
 // that do not exist.
 func (a *Access) Except(private []string) *Access {
-	next := &Access{roots: a.roots, private: map[fileID]string{}, obeysHtaccess: a.obeysHtaccess}
+	next := &Access{roots: a.roots, private: map[disk.FileID]string{}, obeysHtaccess: a.obeysHtaccess}
 	for _, path := range private {
 		next.addPrivate(path, privateDepth)
 	}
@@ -103,16 +100,16 @@ func (a *Access) addPrivate(path string, depth int) {
 // addID adds one path to a.private. It returns false if that has it already, or the path does not exist.
 func (a *Access) addID(path string) bool {
 	info, err := os.Stat(path)
-	if err != nil || a.private[idOf(info)] != "" {
+	if err != nil || a.private[disk.IDOf(info)] != "" {
 		return false
 	}
-	a.private[idOf(info)] = path
+	a.private[disk.IDOf(info)] = path
 	return true
 }
 
 // isPrivate reports whether a file is private, or a directory holds one that is.
 func (a *Access) isPrivate(info fs.FileInfo) bool {
-	path, listed := a.private[idOf(info)]
+	path, listed := a.private[disk.IDOf(info)]
 	if !listed {
 		return false
 	}
@@ -174,7 +171,7 @@ func (a *Access) find(dir *handle, name string) (*handle, error) {
 		found.Close()
 		return nil, err
 	}
-	found.dir = idOf(dir.info)
+	found.dir = disk.IDOf(dir.info)
 	return found, nil
 }
 

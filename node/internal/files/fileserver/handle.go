@@ -5,6 +5,7 @@ import (
 	"os"
 	"strconv"
 
+	"github.com/edgeproxy/edgeproxy/internal/disk"
 	"golang.org/x/sys/unix"
 )
 
@@ -14,7 +15,7 @@ type handle struct {
 	fd   int
 	path string // without links, as the kernel reports it
 	info fs.FileInfo
-	dir  fileID // in which Access.find has found it
+	dir  disk.FileID // in which Access.find has found it
 
 	runsPHP     bool       // it is the top of a PHP site
 	guardReason string     // see Dir.checkHtaccess
@@ -29,9 +30,9 @@ func locate(dir *handle, name string) (*handle, error) {
 	if dir != nil {
 		at = dir.fd
 	}
-	fd, err := unix.Openat(at, name, locateFlags|unix.O_CLOEXEC, 0)
+	fd, err := locateAt(at, name)
 	for err == unix.EINTR {
-		fd, err = unix.Openat(at, name, locateFlags|unix.O_CLOEXEC, 0)
+		fd, err = locateAt(at, name)
 	}
 	if err != nil {
 		return nil, err
@@ -53,7 +54,15 @@ func statAt(dir *handle, name string) (stat unix.Stat_t, err error) {
 	return stat, err
 }
 
-// reopen opens the file for reading.
-func (h *handle) reopen() (*os.File, error) {
-	return os.OpenFile(descriptorDir+strconv.Itoa(h.fd), os.O_RDONLY|unix.O_NONBLOCK, 0) // the flag saves os four system calls
+// reopen opens the file for reading. It returns errPrivate for the POP's database.
+func (h *handle) reopen() (*disk.File, error) {
+	id := disk.IDOf(h.info)
+	if disk.IsClaimed(id) {
+		return nil, errPrivate
+	}
+	file, err := os.OpenFile(descriptorDir+strconv.Itoa(h.fd), os.O_RDONLY|unix.O_NONBLOCK, 0) // the flag saves os four system calls
+	if err != nil {
+		return nil, err
+	}
+	return disk.NewFile(file, id), nil
 }

@@ -6,6 +6,7 @@ import (
 	"syscall"
 	"unsafe"
 
+	"github.com/edgeproxy/edgeproxy/internal/disk"
 	"golang.org/x/sys/unix"
 )
 
@@ -13,6 +14,23 @@ const (
 	locateFlags   = unix.O_RDONLY | unix.O_NONBLOCK | unix.O_NOCTTY
 	descriptorDir = "/dev/fd/"
 )
+
+// locateAt returns a descriptor for a name in a directory. macOS must open the file for that, so locateAt refuses
+// the POP's database, whose locks the caller would drop.
+func locateAt(dir int, name string) (fd int, err error) {
+	var stat unix.Stat_t
+	if unix.Fstatat(dir, name, &stat, 0) == nil && disk.IsClaimed(versionOfStatAt(&stat).FileID) {
+		return -1, errPrivate
+	}
+	if fd, err = unix.Openat(dir, name, locateFlags|unix.O_CLOEXEC, 0); err != nil {
+		return -1, err
+	}
+	if unix.Fstat(fd, &stat) == nil && disk.IsClaimed(versionOfStatAt(&stat).FileID) { // a link has appeared meanwhile
+		disk.NewFile(os.NewFile(uintptr(fd), name), versionOfStatAt(&stat).FileID).Close()
+		return -1, errPrivate
+	}
+	return fd, nil
+}
 
 // timesOf returns the mtime of a file, and its ctime, which no program can set.
 func timesOf(s *syscall.Stat_t) (modified, changed int64) {

@@ -17,6 +17,11 @@ const (
 	descriptorDir = "/proc/self/fd/"
 )
 
+// locateAt returns a descriptor for a name in a directory. Closing it drops no lock on the file.
+func locateAt(dir int, name string) (fd int, err error) {
+	return unix.Openat(dir, name, locateFlags|unix.O_CLOEXEC, 0)
+}
+
 // timesOf returns the mtime of a file, and its ctime, which no program can set.
 func timesOf(s *syscall.Stat_t) (modified, changed int64) { return s.Mtim.Nano(), s.Ctim.Nano() }
 

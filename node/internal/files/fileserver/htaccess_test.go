@@ -1,6 +1,7 @@
 package fileserver
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/disk"
 	"github.com/edgeproxy/edgeproxy/node/internal/files/htaccess"
 )
 
@@ -113,5 +115,21 @@ func TestVerdictsAreRememberedWithinALimit(t *testing.T) {
 	}
 	if got := parsed.verdictOf(pathRules{}.with(TopHtaccess, htaccess.Parse("Require all denied")), lookup{}); got.err == nil {
 		t.Errorf("with another file, the verdict is %+v", got)
+	}
+}
+
+func TestHtaccessThatIsTheDatabaseIsNotOpened(t *testing.T) {
+	dir := t.TempDir()
+	if err := errors.Join(os.WriteFile(dir+"/routing.db", nil, 0o600), os.Link(dir+"/routing.db", dir+"/.htaccess")); err != nil {
+		t.Fatal(err)
+	}
+	defer disk.ClaimDatabase(dir + "/routing.db").Release()
+	found, err := locate(nil, dir+"/.htaccess") // macOS refuses it here
+	if err == nil {
+		defer found.Close()
+		_, err = new(parsedFiles).read(found)
+	}
+	if !errors.Is(err, errPrivate) {
+		t.Errorf("the error is %v", err)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/edgeproxy/edgeproxy/internal/disk"
 	"golang.org/x/sys/unix"
 )
 
@@ -40,17 +41,17 @@ func NewMemory() *Memory {
 
 // version identifies the content of a file. Time and size would not: rsync -t and reproducible builds keep both.
 type version struct {
-	fileID
+	disk.FileID
 	size, modified, changed int64
 }
 
 func versionOf(s *syscall.Stat_t) version {
 	modified, changed := timesOf(s)
-	return version{fileID{uint64(s.Dev), s.Ino}, s.Size, modified, changed}
+	return version{disk.FileID{Device: uint64(s.Dev), Inode: s.Ino}, s.Size, modified, changed}
 }
 
 func versionOfStatAt(s *unix.Stat_t) version {
-	return version{fileID{uint64(s.Dev), s.Ino}, s.Size, s.Mtim.Nano(), s.Ctim.Nano()}
+	return version{disk.FileID{Device: uint64(s.Dev), Inode: s.Ino}, s.Size, s.Mtim.Nano(), s.Ctim.Nano()}
 }
 
 func (v version) isSettled() bool { return time.Since(time.Unix(0, v.changed)) >= settleTime }

@@ -8,6 +8,9 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/internal/disk"
+	"golang.org/x/sys/unix"
 )
 
 // The checks of a request take a third of its CPU time. Their result is the same as long as the name leads to the same
@@ -26,7 +29,7 @@ type question struct {
 type answer struct {
 	access     *Access
 	name, real string // the file's absolute path, with and without links
-	dir        fileID
+	dir        disk.FileID
 	version    version
 	header     http.Header
 	checked    time.Time
@@ -82,10 +85,10 @@ func (a *answer) holds(dir string) bool {
 	if !hadLinks && statWithoutLinks(a.name, &stat) { // such a path is its own real path, so the slow pathOf is not needed
 		return versionOf(&stat) == a.version
 	}
-	if hadLinks && (syscall.Stat(dir, &stat) != nil || versionOf(&stat).fileID != a.dir) {
+	if hadLinks && (syscall.Stat(dir, &stat) != nil || versionOf(&stat).FileID != a.dir) {
 		return false
 	}
-	fd, err := syscall.Open(a.name, locateFlags|syscall.O_CLOEXEC, 0)
+	fd, err := locateAt(unix.AT_FDCWD, a.name)
 	if err != nil {
 		return false
 	}

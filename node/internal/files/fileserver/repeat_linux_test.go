@@ -46,7 +46,7 @@ func rememberedAnswer(t *testing.T, dir string) *answer {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return &answer{name: top + "/" + dir + "/js/a", real: top + "/site/js/a", dir: versionOf(&site).fileID, version: versionOf(&file)}
+	return &answer{name: top + "/" + dir + "/js/a", real: top + "/site/js/a", dir: versionOf(&site).FileID, version: versionOf(&file)}
 }
 
 func TestAnswerHoldsUntilItsFileOrPathChanges(t *testing.T) {

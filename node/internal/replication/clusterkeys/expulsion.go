@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -90,7 +89,7 @@ type Expulsion struct {
 func OpenExpulsion(cfg *config.Config, keys *Keys, own *identity.Node, mesh Mesh, log zerolog.Logger) (*Expulsion, error) {
 	e := &Expulsion{keys: keys, own: own, mesh: mesh, file: cfg.DBPath + ".expel", log: log}
 	record := &expelRecord{Done: true}
-	body, err := os.ReadFile(e.file)
+	body, err := disk.ReadFile(e.file)
 	if err == nil {
 		err = json.Unmarshal(body, record)
 	}

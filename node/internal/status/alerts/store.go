@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"os"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/disk"
@@ -64,7 +63,7 @@ type ledgerFile struct {
 
 // read returns the ledger, or none if the file is missing or damaged.
 func (f *ledgerFile) read() (l schedule.Ledger) {
-	if f.content, _ = os.ReadFile(f.path); json.Unmarshal(f.content, &l) != nil {
+	if f.content, _ = disk.ReadFile(f.path); json.Unmarshal(f.content, &l) != nil {
 		return nil
 	}
 	return l

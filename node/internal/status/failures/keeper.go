@@ -107,7 +107,7 @@ type savedState struct {
 
 func (k *Keeper) restore() {
 	var state savedState
-	if f, err := os.Open(k.path); err == nil {
+	if f, err := disk.Open(k.path); err == nil {
 		_ = gob.NewDecoder(f).Decode(&state) // the sites learn again
 		f.Close()
 	}
