@@ -38,7 +38,7 @@ type loadJob struct {
 	Conns   int              // at a time; for jobHold: in total
 	Workers int
 	TLS     bool // for jobConnect, jobRequest and jobStream
-	Resume  bool // with TLS: each client resumes its last session
+	Resume  bool // with TLS: the clients resume a session
 	Reset   bool // close with a reset (SO_LINGER 0) instead of a FIN
 	Warm    time.Duration
 	Window  time.Duration    // the time that is measured; for jobHold: the time limit
@@ -174,7 +174,7 @@ func newWorkers(j loadJob) ([]worker, error) {
 		return nil, fmt.Errorf("job %s without addresses", j.Kind)
 	}
 	if j.TLS {
-		return newTLSClients(j), nil
+		return newTLSClients(j)
 	}
 	if j.Kind == jobLatency {
 		return []worker{newPinger(j)}, nil

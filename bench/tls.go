@@ -84,25 +84,37 @@ func echo(c net.Conn, limit time.Duration) error {
 
 // tlsClient is a worker that keeps one TLS connection busy.
 type tlsClient struct {
-	kind      string // of the job
-	resumes   bool
-	hasTicket bool // it has read a reply, which follows the ticket
-	to        netip.AddrPort
-	dialer    tls.Dialer
-	counts    tally
+	kind    string // of the job
+	resumes bool
+	to      netip.AddrPort
+	dialer  tls.Dialer
+	counts  tally
 }
 
-func newTLSClients(j loadJob) (out []worker) {
+func newTLSClients(j loadJob) (out []worker, _ error) {
+	cfg := clientTLS()
+	if j.Resume {
+		cfg.ClientSessionCache = tls.NewLRUClientSessionCache(1)
+		if err := fetchTicket(j.Addrs[0], cfg); err != nil {
+			return nil, err
+		}
+	}
 	for i := range j.Conns {
 		from := &net.TCPAddr{IP: j.Sources[i%len(j.Sources)].AsSlice()}
-		cfg := clientTLS()
-		if j.Resume {
-			cfg.ClientSessionCache = tls.NewLRUClientSessionCache(1)
-		}
 		out = append(out, &tlsClient{kind: j.Kind, resumes: j.Resume, to: j.Addrs[0], counts: tally{hist: []*histogram{new(histogram)}},
 			dialer: tls.Dialer{Config: cfg, NetDialer: &net.Dialer{LocalAddr: from, Timeout: progressTimeout, KeepAlive: -1}}})
 	}
-	return out
+	return out, nil
+}
+
+// fetchTicket does the full handshake that gives cfg a session to resume.
+func fetchTicket(to netip.AddrPort, cfg *tls.Config) error {
+	c, err := net.DialTimeout("tcp", to.String(), progressTimeout)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	return echo(tls.Client(c, cfg), progressTimeout)
 }
 
 func (c *tlsClient) result() *tally { return &c.counts }
@@ -124,7 +136,7 @@ func (c *tlsClient) useConnection(job *jobState) error {
 		return err
 	}
 	defer conn.Close()
-	if c.resumes && c.hasTicket && !conn.(*tls.Conn).ConnectionState().DidResume {
+	if c.resumes && !conn.(*tls.Conn).ConnectionState().DidResume {
 		return errors.New("the proxy has not resumed the session")
 	}
 	if c.kind == jobStream {
@@ -134,7 +146,6 @@ func (c *tlsClient) useConnection(job *jobState) error {
 		if err := echo(conn, progressTimeout); err != nil {
 			return err
 		}
-		c.hasTicket = true
 		if c.countOp(job) {
 			c.counts.hist[0].add(time.Since(start))
 		}

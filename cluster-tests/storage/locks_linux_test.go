@@ -2,7 +2,6 @@ package storage
 
 import (
 	"errors"
-	"fmt"
 	"net/http"
 	"os"
 	"strings"
@@ -68,12 +67,6 @@ func TestNoNameOfTheDatabaseDropsItsLocks(t *testing.T) {
 	expectLocks(t, p, "requests for links")
 
 	harness.Rename(t, p.Dir+"/symbolic.pem", p.Dir+"/.token")
-	p.Signal(t, syscall.SIGHUP)
-	p.WaitFor(t, func() error {
-		if len(harness.LinesWith(p.Log.String(), "api_token", "part of the POP's database")) == 0 {
-			return fmt.Errorf("the POP has not refused %s/.token", p.Dir)
-		}
-		return nil
-	})
+	p.Reload(t, "api_token", "part of the POP's database")
 	expectLocks(t, p, "a reload of the settings")
 }

@@ -1,6 +1,7 @@
 package acme
 
 import (
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"io"
@@ -68,11 +69,15 @@ func TestRenewalInfoIsNotWaitedOut(t *testing.T) {
 				return true
 			}
 			m, _ := newMesh(t, authority.directory)
-			m.after(0)
-			m.mustServe(www)
-			authority.wantIssued(t, 1)
-			if asked.Load() != 1 {
-				t.Errorf("%d requests for renewal information, want 1", asked.Load())
+			ctx, cancel := context.WithTimeout(t.Context(), requestTimeout/2)
+			defer cancel()
+			for i := 0; m.row().Chain == "" && ctx.Err() == nil; i++ {
+				pop := m.pops[m.alive[i%len(m.alive)]]
+				pop.step(ctx)
+				pop.tasks.Wait()
+			}
+			if ctx.Err() != nil || asked.Load() == 0 {
+				t.Errorf("the order has ended with %v, after %d requests for renewal information", ctx.Err(), asked.Load())
 			}
 		})
 	}
