@@ -329,6 +329,6 @@ func TestNoVisitorSeesAReplayInJSON(t *testing.T) {
 		}
 		b.get(t, path, "Type", "application/json").expect(t, 200, secret)
 	}
-	r.setServices(nil, site("web"))
+	r.server.Set(r.port, site("web"))
 	r.browser(t, "HTTP/1.1").get(t, "/", "Type", replayType).expect(t, 200, secret)
 }
