@@ -67,6 +67,6 @@ func TestNoNameOfTheDatabaseDropsItsLocks(t *testing.T) {
 	expectLocks(t, p, "requests for links")
 
 	harness.Rename(t, p.Dir+"/symbolic.pem", p.Dir+"/.token")
-	p.Reload(t, "api_token", "part of the POP's database")
+	p.Reload(t, "EDGEPROXY_API_TOKEN", "part of the POP's database")
 	expectLocks(t, p, "a reload of the settings")
 }

@@ -5,7 +5,6 @@ import (
 	"os"
 	"regexp"
 	"testing"
-	"time"
 )
 
 // SQLite counts the connections of a process, and locks the file only for the first. So a lock that is lost while a
@@ -17,12 +16,9 @@ func TestReopenDuringABackupKeepsTheLock(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer backup.Close()
-	if err := os.Chtimes(s.path, time.Time{}, time.Unix(1, 0)); err != nil {
-		t.Fatal(err)
-	}
 	s.Reopen()
-	if _, err := s.Poll(t.Context()); err != nil {
-		t.Fatal(err)
+	if reopened, err := s.Poll(t.Context()); err != nil || !reopened {
+		t.Fatalf("reopened: %t, error: %v", reopened, err)
 	}
 	file, err := identify(s.path)
 	if err != nil {
