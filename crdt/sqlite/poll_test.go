@@ -354,3 +354,21 @@ func TestReplacedByALockedFile(t *testing.T) {
 	pollChange(t, s)
 	wantIDs(t, s, "new")
 }
+
+// TestBurstOfWritesKeepsTheLogSmall: Settle is not called, as if it found no pause between the writes.
+func TestBurstOfWritesKeepsTheLogSmall(t *testing.T) {
+	t.Parallel()
+	writer, receiver := newPop(t, newPath(t), "a"), newPop(t, newPath(t), "b")
+	for i := range 200 {
+		put(t, writer.Store, fmt.Sprint("web-", i))
+		writer.takeLocalChanges()
+		receiver.pull(writer, 10)
+		for _, p := range []*pop{writer, receiver} {
+			if size := logSize(p.path); size > maxLogBytes+1<<20 {
+				t.Fatalf("after %d writes, the log %s has %d bytes", i+1, p.path, size)
+			}
+		}
+	}
+	wantEqual(t, writer, receiver)
+	wantIntact(t, receiver.path)
+}
