@@ -55,23 +55,23 @@ func TestUpgradedPOPAwaitsNoKeysOfADeadPeer(t *testing.T) {
 // TestOldProcessAsksForUnknownKeys: requests begin before an upgrade, so the old process serves them. They name their keys
 // after it, when that process hears no other POP.
 func TestOldProcessAsksForUnknownKeys(t *testing.T) {
-	needs.Declare(t, needs.Root, needs.Quiet) // clients wait for at most 2 s for a silent successor
+	needs.Declare(t, needs.Root, needs.Quiet) // the header of a request may take 10 s
 	m := planKeyMesh(t, 2)
 	m.start(t, 2)
 	s := m.addService(t, "shop", "header:Session", "--http")
 	s.addBackends(t, "shop", 1, 3)
 	upgraded, other := m.POPs[0], m.POPs[1]
-	known := map[string]net.Conn{}
-	for _, value := range newSecrets() {
+	values, known := newSecrets(), map[string]net.Conn{}
+	for _, value := range values {
 		known[value] = s.beginRequest(t, upgraded)
 	}
 	first, last := s.beginRequest(t, upgraded), s.beginRequest(t, upgraded)
 	s.backendOf(t, upgraded, "") // the POP has accepted the connections before this one
 	upgraded.Upgrade(t)
 
+	var assigned sessions
+	expectNewKeys(t, m.POPs, keyCount, func() { assigned = s.assign(t, other, values) })
 	for value, conn := range known {
-		var assigned sessions
-		expectNewKeys(t, m.POPs, 1, func() { assigned = s.assign(t, other, []string{value}) })
 		if got, want := endRequest(t, conn, value), assigned.backends[value]; got != want {
 			t.Fatalf("the old process sends a key of %s to %s", want, got)
 		}
