@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Makes a release from the tag of this commit, into dist/: binaries, packages, container
-# images and checksums. "task build:targets:setup" installs the compiler that it needs for
-# arm64.
+# images, glibc's source and checksums. It runs on Debian or Ubuntu. "task build:targets:setup"
+# installs the compiler that it needs for arm64.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -13,6 +13,7 @@ source_version=$(sed -n 's/^const sourceVersion = "\(.*\)"$/\1/p' cmd/edgeproxy/
 	{ echo "the source has the version $source_version, not $tag: tag v$source_version.0, or change cmd/edgeproxy/version.go" >&2; exit 1; }
 rm -rf dist
 mkdir dist
+deploy/package/glibc-source.sh dist x86_64-linux-gnu-gcc aarch64-linux-gnu-gcc
 
 # build OS ARCHITECTURE FLAG... builds edgeproxy for one platform.
 build() {
