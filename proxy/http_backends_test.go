@@ -334,6 +334,47 @@ func TestReplay(t *testing.T) {
 	r.browser(t, "HTTP/2.0").get(t, "/", "To", "region=cc").expect(t, 409, "")
 }
 
+func TestReplayToAPreferredInstance(t *testing.T) {
+	machine := func(id string) target {
+		return webBackend(t, id, func(w http.ResponseWriter, r *http.Request) {
+			body, _ := io.ReadAll(r.Body)
+			if r.Header.Get("Fly-Replay-Src") == "" {
+				w.Header().Set("Fly-Replay", r.Header.Get("To"))
+			}
+			fmt.Fprintf(w, "%s got %s in place of %q", id, body, r.Header.Values("Fly-Preferred-Instance-Unavailable"))
+		})
+	}
+	dead, foreign := deadBackend(t, "dead").at(3), machine("foreign")
+	foreign.app = "tenants"
+	service, tenants := site("web"), site("tenants")
+	service.Replay, tenants.ReplayFrom = true, "web"
+	r := startSites(t, setup{BackendWait: time.Millisecond, targets: []target{machine("near"), machine("far").at(2), dead, foreign}}, service, tenants)
+	b := r.browser(t, "HTTP/2.0")
+	for _, c := range []struct {
+		to     string
+		status int
+		text   string
+	}{
+		{"prefer_instance=far", 200, "far got form in place of []"},
+		{"app=web;prefer_instance=far", 200, "far got form in place of []"},
+		{"prefer_instance=gone", 200, `near got form in place of ["gone"]`},
+		{"prefer_instance=dead", 200, `near got form in place of ["dead"]`},
+		{"prefer_instance=foreign", 200, `near got form in place of ["foreign"]`},
+		{"prefer_instance=gone;region=cc", 200, `far got form in place of ["gone"]`},
+		{"prefer_instance=gone;region=zz", 503, ""},
+		{"instance=gone", 503, ""},
+		{"prefer_instance=", 502, "replayed"},
+		{"instance=near;prefer_instance=far", 502, "replayed"},
+		{"prefer_instance=far;instance=near", 502, "replayed"},
+		{"app=tenants;instance=foreign", 200, "foreign got form"},
+		{"app=tenants;prefer_instance=foreign", 502, "replayed"},
+	} {
+		t.Run(c.to, func(t *testing.T) {
+			b.do(t, "POST", "/", strings.NewReader("form"), "To", c.to, "Fly-Preferred-Instance-Unavailable", "forged").expect(t, c.status, c.text)
+		})
+	}
+}
+
 func TestListAndEndHTTPClients(t *testing.T) {
 	h := newHolder(t)
 	a, b := h.backend("a"), h.backend("b").at(1)
