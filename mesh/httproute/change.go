@@ -17,6 +17,9 @@ import (
 
 var errNotOneLine = errors.New("the value has a line break or another control character, or is not UTF-8")
 
+// linesToList writes commas, and not spaces, because a value of only blank lines must not count as the empty value.
+var linesToList = strings.NewReplacer("\n", ",", "\r", ",", "\t", ",", "\v", ",", "\f", ",")
+
 // Map has routes as JSON and YAML have them: the settings by name, for each pattern. A value is a string, a number, a
 // boolean, or a list of strings.
 type Map = map[string]map[string]any
@@ -200,9 +203,14 @@ func (s *Setting) merge(old, texts []string) (values []string, err error) {
 	case s.Kind == Named:
 		values = slices.DeleteFunc(slices.Clone(old), func(v string) bool { return v == Off })
 	case s.Kind == Many:
-		texts = strings.FieldsFunc(strings.Join(texts, ","), func(r rune) bool { return r == ',' || r == ' ' })
+		texts = strings.FieldsFunc(strings.Join(texts, ","), func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
 		if len(texts) == 0 {
 			return nil, errors.New("the list is empty")
+		}
+		if s.hasNetworks && len(texts) > s.limit {
+			if texts, err = shortenClients(texts, s.limit); err != nil {
+				return nil, err
+			}
 		}
 	}
 	return s.addAll(values, texts)
@@ -302,6 +310,9 @@ func (s *Setting) textsOf(value any) (texts []string, err error) {
 			if text, err = AuthoritiesInPEM(text); err != nil {
 				return nil, err
 			}
+		}
+		if s != nil && s.hasNetworks {
+			text = linesToList.Replace(text)
 		}
 		if !utf8.ValidString(text) || strings.ContainsFunc(text, unicode.IsControl) {
 			return nil, errNotOneLine

@@ -36,16 +36,17 @@ type Setting struct {
 	parse func(string) (string, error)
 	proof func(Route) Proof // for LogsIn
 
-	keepsOrder bool // of its values, which are written as one word
-	showsNames bool // people see each value only up to its colon
+	keepsOrder  bool // of its values, which are written as one word
+	showsNames  bool // people see each value only up to its colon
+	hasNetworks bool // its values may stand on several lines, and are merged if they exceed the limit
 }
 
 // Settings are all settings, in the order in which they act. The flags, the keys in files and the form in the
 // database follow from them. A POP closes a site with a setting that it does not know, so a new one must be refused
 // beside an older POP, like an option with schema.Column.IsNew.
 var Settings = []Setting{
-	{Name: "allow", Role: Selects, Kind: Many, limit: 256, parse: parseClients,
-		Help: "`networks` or countries that are allowed, separated by commas; others get 403"},
+	{Name: "allow", Role: Selects, Kind: Many, limit: 256, hasNetworks: true, parse: parseClients,
+		Help: "`networks` or countries that are allowed, separated by commas, spaces or line breaks; others get 403"},
 	{Name: "rate_limit", Role: Limits, parse: parseRate,
 		Help: "`rate` of requests that one client may send to all POPs together, such as 10/1m; further ones get 429"},
 	{Name: "methods", Role: Decorates, Kind: Many, limit: 17, needs: "rate_limit", parse: parseMethod,
@@ -60,14 +61,15 @@ var Settings = []Setting{
 		Help: "`APP/PATH` of a login server that must admit each request, such as authelia/api/authz/forward-auth"},
 	{Name: "copy_headers", Role: Steers, Kind: Many, limit: 32, needs: "forward_auth", keepsOrder: true, parse: parseCopiedHeader,
 		Help: "`headers` of the login server that the app gets, separated by commas; the first is {user}"},
-	{Name: "except", Role: Steers, Kind: Many, limit: 256, needs: "rate_limit or user or forward_auth or client_ca", parse: parseClients,
+	{Name: "except", Role: Steers, Kind: Many, limit: 256, hasNetworks: true, needs: "rate_limit or user or forward_auth or client_ca", parse: parseClients,
 		Help: "`networks` or countries that are exempt from this route's own rate limit and login"},
 	{Name: "max_body", Role: Limits, parse: parseSize, Help: "`size` of the largest request body, such as 10MB; a larger one gets 413"},
 	{Name: "to", Role: Steers, parse: parseApp, Help: "`app` that gets the requests"},
 	{Name: "strip", Role: Steers, Kind: Switch, needs: "to", Help: "remove the route's path before the app gets the request"},
 	{Name: "rewrite", Role: Steers, needs: "to", parse: parseRewrite, Help: "`path` that the app gets in place of the route's path, such as /api/v1"},
 	{Name: "if_missing", Role: Steers, needs: "to", parse: parseMissing,
-		Help: "`app`, or path of a file such as /index.html, to use as the fallback if a file is missing in the app of --to (default the site's own app)"},
+		Help: "`app`, or path of a file such as /index.html, to use as the fallback if a file is missing in the app of --to (default the site's own app); " +
+			"with --php, a script is the path's front controller"},
 	{Name: "redirect", Role: Steers, parse: parseRedirect,
 		Help: "`URL` or path to redirect to, with status 307; the rest of the path and the query are added"},
 	{Name: "permanent", Role: Decorates, Kind: Switch, needs: "redirect", Help: "redirect with status 308, which browsers remember"},
