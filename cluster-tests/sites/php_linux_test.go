@@ -117,6 +117,28 @@ func TestEndingsGuardTheScriptThatAPathImplies(t *testing.T) {
 	s.awaitRuns(t, "closed", 0)
 }
 
+func TestFolderHasItsOwnFrontController(t *testing.T) {
+	s := startPHPSite(t)
+	const front, office = "SCRIPT_NAME=/up/x/index.php;", " X-Forwarded-For:192.0.2.7"
+	s.run(t, "route set web /shop --if-missing /up/x/index.php")
+	s.expect(t, "GET /shop/orders/7?a", front, "REQUEST_URI=/shop/orders/7?a;", "!EDGEPROXY_FRONT")
+	s.expect(t, "POST /shop/login", front)
+	s.expect(t, "GET /shop/gone?status=404", "status 404", "REQUEST_URI=/shop/gone")
+	s.expect(t, "GET /post Edgeproxy-Front:/job.php", "SCRIPT_NAME=/index.php;")
+
+	for _, p := range s.pops {
+		awaitResponse(t, p, "GET /shop/a?public", "; hit", front)
+	}
+	s.run(t, "route set web /up --allow 192.0.2.0/24")
+	s.expect(t, "GET /shop/a?public", "status 403")
+	s.expect(t, "POST /shop/a?closed", "status 403")
+	s.expect(t, "GET /shop/a?public"+office, front, "private")
+	s.awaitRuns(t, "closed", 0)
+
+	s.run(t, "route set web /shop --if-missing /job.php")
+	s.expect(t, "GET /shop/a?public", "SCRIPT_NAME=/job.php;")
+}
+
 func TestDeadWorkerGivesNoCompleteResponse(t *testing.T) {
 	s := startPHPSite(t)
 	s.expect(t, "POST /early?die", "status 502")

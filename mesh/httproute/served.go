@@ -12,6 +12,7 @@ type Served struct {
 	NeedsGuard    bool   // an .htaccess admits only some clients
 	UnlessOpened  bool   // with NeedsGuard: a path that is Decision.Opened needs none
 	Fallback      string // the visitor's path of the page that replaces a missing file, or ""
+	Script        string // the visitor's path of the route's front controller if the backend has PHP, or ""
 }
 
 // Choice says how a backend gets from a path to a file.
@@ -23,6 +24,7 @@ const (
 	IndexPage          // index.html of the path's directory
 	IndexScript        // index.php of the path's directory, unless that is the top
 	FrontScript        // index.php at the top: the front controller
+	RouteScript        // Served.Script
 )
 
 // Path returns the visitor's path of the served file, or "" if the request has named it.
@@ -32,6 +34,8 @@ func (s Served) Path(requested string, request *Decision) string {
 		return cmp.Or(s.Fallback, requested) + ".html"
 	case s.Choice == AsNamed, s.Fallback != "":
 		return s.Fallback
+	case s.Choice == RouteScript:
+		return s.Script
 	case s.Choice == IndexPage:
 		return strings.TrimSuffix(requested, "/") + "/" + indexName
 	case s.Choice == IndexScript:
@@ -49,6 +53,8 @@ func (t *Table) MatchServed(host, path string, s Served, request *Decision) Deci
 		return Decision{}
 	case s.FromDirectory, s.Fallback != "":
 		return t.matchFile(host, file, request)
+	case s.Choice == RouteScript:
+		return t.matchFront(host, path, file)
 	}
 	implied := t.matchImplied(host, file, s.Choice == FrontScript, request)
 	if s.Choice != IndexPage { // Match has applied the other routes of a script

@@ -14,8 +14,10 @@ const (
 const (
 	// FileClosed in a request has a line for each implied script that must not run for this client.
 	FileClosed = "Edgeproxy-Closed"
-	// FileOpened in a request is an escaped path that admits more clients than the app's top. If it exists, the front
-	// controller must not run. The allowlist and the password that the top .htaccess has for the whole site do not apply there.
+	// FileFront in a request is the escaped path of a script that goes before /index.php as the front controller.
+	FileFront = "Edgeproxy-Front"
+	// FileOpened in a request is an escaped path that admits more clients than the app's top. If it exists, /index.php
+	// must not run for a missing file. The allowlist and the password that the top .htaccess has for the whole site do not apply there.
 	FileOpened = "Edgeproxy-Opened"
 	// FileRestricted in a request says that a password or an allowlist keeps strangers away. It is AnyFile or NoFile, or
 	// has a line for each implied file of which that is true. It is left out for NoFile within a process.
@@ -35,6 +37,7 @@ const (
 	FileIndexPage   = "index.html" // of the path's directory
 	FileIndexScript = "index.php"  // of the path's directory, unless that is the top
 	FileFrontScript = "/index.php" // the front controller
+	FileRouteScript = "route"      // the script of FileFront, unless that is /index.php
 )
 
 // UnlessOpened is the value of FileNeedsGuard if a request with FileOpened may get the response too.

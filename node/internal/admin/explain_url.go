@@ -22,7 +22,7 @@ import (
 // explainer is an Admin, or a Running.
 type explainer interface {
 	api.POP
-	ExplainFile(backend, path, opened string) []string
+	ExplainFile(backend, path string, rules *httproute.Decision) []string
 	explainProxyHeader(client netip.Addr) []string
 	explainIdentity(client netip.Addr, app string, h http.Header) []string
 }
@@ -119,7 +119,7 @@ func explainAtSite(ctx context.Context, pop explainer, client netip.Addr, u *url
 	request := explainedRequest{httproute.NewTable(s.Routes), &d, dispatch.Host(u), path}
 	if b, err := pop.Backend(ctx, e.Chosen); err == nil && b.PHP != "" { // it fails if no backend was chosen
 		e.Conditions = append(e.Conditions, request.phpConditions(b)...)
-		e.Conditions = append(e.Conditions, pop.ExplainFile(b.ID, e.Path, d.Opened())...)
+		e.Conditions = append(e.Conditions, pop.ExplainFile(b.ID, e.Path, &d)...)
 	} else if err == nil && b.Files != "" {
 		e.Conditions = append(e.Conditions, request.fileConditions(b.SPA)...)
 	} else if err == nil {
@@ -158,14 +158,19 @@ func (r explainedRequest) describe(format string, served httproute.Served) (all 
 
 // phpConditions says where the scripts run, and describes the refusals that depend on the chosen file.
 func (r explainedRequest) phpConditions(b api.Backend) []string {
-	all := []string{fmt.Sprintf("php-fpm at %s runs the scripts of %s, and /index.php if the path names no file.", b.PHP, b.Files)}
+	front := cmp.Or(r.rules.FrontScript(), "/index.php")
+	all := []string{fmt.Sprintf("php-fpm at %s runs the scripts of %s, and %s if the path names no file.", b.PHP, b.Files, front)}
 	if strings.HasSuffix(r.path, "/") {
 		if r.path != r.rules.Root() {
 			all = append(all, r.describe("If %s exists, its route %s.", httproute.Served{Choice: httproute.IndexScript})...)
 		}
 		all = append(all, r.describe("If %s exists, its route %s.", httproute.Served{Choice: httproute.IndexPage})...)
 	}
-	return append(all, r.describe("The route of %s %s.", httproute.Served{Choice: httproute.FrontScript})...)
+	choice := httproute.FrontScript
+	if front != "/index.php" {
+		choice = httproute.RouteScript
+	}
+	return append(all, r.describe("The route of %s %s.", r.rules.ServedByPHP(choice))...)
 }
 
 // fileConditions describes the refusals that depend on which file a directory sends.

@@ -8,6 +8,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/force"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/httproute"
 	"github.com/edgeproxy/edgeproxy/node/internal/files"
 )
 
@@ -59,14 +60,13 @@ func (a *Admin) addPHPSurvey(ctx context.Context, v *api.Backend) {
 	}
 }
 
-// ExplainFile returns sentences for explain on whether a PHP backend hides a path. opened is the folder that a route
-// opens, or "". Both are escaped.
-func (a *Admin) ExplainFile(backend, path, opened string) []string {
+// ExplainFile returns sentences for explain on whether a PHP backend hides an escaped path. rules are the routes of the request.
+func (a *Admin) ExplainFile(backend, path string, rules *httproute.Decision) []string {
 	b, ok := a.router.Snapshot().Backend(backend)
 	if !ok || b.Through != "" || a.cfg.Files == nil {
 		return []string{"A link, an .htaccess or an opened folder can lead to 404; explain at the backend's POP checks that."}
 	}
-	if why := a.cfg.Files.WhyHidden(b, path, opened); why != "" {
+	if why := a.cfg.Files.WhyHidden(b, path, rules); why != "" {
 		return []string{"The path gets 404: " + why + "."}
 	}
 	return nil

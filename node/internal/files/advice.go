@@ -11,6 +11,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/httproute"
 	"github.com/edgeproxy/edgeproxy/node/internal/files/fileserver"
 	"github.com/edgeproxy/edgeproxy/proxy/httpmsg"
 )
@@ -56,13 +57,13 @@ func (s *Servers) SurveyPHP(ctx context.Context, b *mesh.Backend) (warnings, not
 	return warnings, notes
 }
 
-// WhyHidden returns why a PHP site of this POP gives 404 for an escaped path, or "". See httpmsg.FileOpened for opened.
-func (s *Servers) WhyHidden(b *mesh.Backend, path, opened string) string {
+// WhyHidden returns why a PHP site of this POP gives 404 for an escaped path, or "". rules are the routes of the request.
+func (s *Servers) WhyHidden(b *mesh.Backend, path string, rules *httproute.Decision) string {
 	u, err := url.ParseRequestURI(path)
 	if err != nil || s.checkOwn(b) != nil {
 		return ""
 	}
-	r := &http.Request{Method: http.MethodGet, URL: u, Header: http.Header{httpmsg.FileOpened: {opened}}}
+	r := &http.Request{Method: http.MethodGet, URL: u, Header: http.Header{httpmsg.FileOpened: {rules.Opened()}, httpmsg.FileFront: {rules.FrontScript()}}}
 	hasGuard := func(implied string) bool { return s.restrictAll(b, u.EscapedPath(), implied) }
 	why, _ := within(checkTimeout, func() string { return s.dirOf(b).WhyHidden(r, hasGuard) })
 	return why

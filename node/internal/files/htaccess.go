@@ -75,7 +75,7 @@ func (r *restrictions) of(app string) *appRoutes {
 
 // restrictAll reports whether all sites restrict an escaped path of a backend. implied is a value of httpmsg.FileImplied, or "".
 func (s *Servers) restrictAll(b *mesh.Backend, path, implied string) bool {
-	if implied == httpmsg.FileFrontScript { // the requested path needs the guard
+	if implied == httpmsg.FileFrontScript || implied == httpmsg.FileRouteScript { // the requested path needs the guard
 		implied = ""
 	}
 	all, public := s.entrancesOf(b)

@@ -22,12 +22,16 @@ func phpSite(top string, linkRoots ...string) fileserver.Dir {
 	return d
 }
 
-// expectResults checks for each path a part of "runs NAME", or of the status and the reason for it.
-func expectResults(t *testing.T, d fileserver.Dir, wants map[string]string) {
+// expectResults checks for each path a part of "runs NAME", or of the status and the reason for it. header has names and values.
+func expectResults(t *testing.T, d fileserver.Dir, wants map[string]string, header ...string) {
 	t.Helper()
 	for path, want := range wants {
 		var got string
-		if script, res := d.ScriptOrFile(httptest.NewRequest("GET", path, nil)); script != nil {
+		r := httptest.NewRequest("GET", path, nil)
+		for line := range slices.Chunk(header, 2) {
+			r.Header.Set(line[0], line[1])
+		}
+		if script, res := d.ScriptOrFile(r); script != nil {
 			got = "runs " + script.Name + "; " + cmp.Or(script.GuardReason, "for all")
 		} else {
 			res.Body.Close()
@@ -96,6 +100,34 @@ func TestTopHtaccessAppliesToFilesScriptsAndMissingPaths(t *testing.T) {
 		"/": byRewrite, "/cron/": byRewrite, "//cr%6fn/missing": byRewrite, "/api.php/keys": byRewrite, "/a/" + strings.Repeat("a", 5000) + ".bak": byRewrite,
 		"/./cron/missing": byRewrite, "/api.php/./keys": byRewrite,
 		"/api.php/users": "runs /api.php; for all", "/page": open, "/vendor/login": open, "/missing.sql": open})
+}
+
+func TestFrontControllerOfARouteObeysHtaccess(t *testing.T) {
+	d := phpSite(tree(t, "srv/site/index.php", "srv/site/office/index.php", "srv/site/office/a.css", "srv/site/closed/index.php",
+		"srv/site/refused/index.php", "srv/site/staff/index.php", "srv/site/off/index.php", "srv/site/.hidden/index.php", "srv/site/a b.php"))
+	writeHtaccess(t, d.Path+"/office", "RewriteEngine On\nRewriteRule ^logs/ - [F]")
+	writeHtaccess(t, d.Path+"/closed", denial)
+	writeHtaccess(t, d.Path+"/refused", "RewriteEngine On\nRewriteRule \\.php$ - [F]")
+	writeHtaccess(t, d.Path+"/staff", "Require valid-user")
+	writeHtaccess(t, d.Path+"/off", "php_flag engine off")
+	for _, c := range []struct{ front, path, want string }{
+		{"/office/index.php", "/office/orders/7", "runs /office/index.php; for all"},
+		{"/office/index.php", "/office/a.css", "200"},
+		{"/office/index.php", "/office/logs/today", `404 "office/.htaccess" denies it in line 2`},
+		{"/office/index.php", "/staff/x", `"staff/.htaccess" admits only`},
+		{"/a%20b.php", "/x", "runs /a b.php"},
+		{"/closed/index.php", "/x", `404 "closed/.htaccess" denies it`},
+		{"/refused/index.php", "/x", `404 "refused/.htaccess" denies it in line 2`},
+		{"/off/index.php", "/x", "turns PHP off"},
+		{"/staff/index.php", "/x", `runs /staff/index.php; "staff/.htaccess" admits only`},
+		{"/.hidden/index.php", "/x", "runs /index.php"},
+		{"/gone.php", "/x", "runs /index.php"},
+	} {
+		expectResults(t, d, map[string]string{c.path: c.want}, httpmsg.FileFront, c.front)
+	}
+	expectResults(t, d, map[string]string{"/office/x": "runs /office/index.php"}, httpmsg.FileFront, "/office/index.php", httpmsg.FileOpened, "/office")
+	expectResults(t, d, map[string]string{"/office/x": "404"}, httpmsg.FileFront, "/gone.php", httpmsg.FileOpened, "/office")
+	expectResults(t, d, map[string]string{"/office/x": "404"}, httpmsg.FileFront, "/index.php", httpmsg.FileOpened, "/office")
 }
 
 func TestDotSegmentsAddNoHtaccess(t *testing.T) {

@@ -62,7 +62,7 @@ func variables(r *http.Request, script *fileserver.Script) []fastcgi.Variable {
 // HTTP/2 can carry a Host beside the name that routes and the cache have seen. A POP adds Expect to long uploads.
 func isPassed(name string) bool {
 	switch name {
-	case "Proxy", "Host", "Expect", prefixHeader, httpmsg.FileClosed, httpmsg.FileOpened, httpmsg.FileRestricted:
+	case "Proxy", "Host", "Expect", prefixHeader, httpmsg.FileClosed, httpmsg.FileFront, httpmsg.FileOpened, httpmsg.FileRestricted:
 		return false
 	}
 	return !strings.ContainsAny(name, "_. [")
