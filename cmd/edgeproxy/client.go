@@ -178,6 +178,11 @@ enabled backend there.`,
 			if lasts < 0 || lasts > 0 && lasts < time.Second {
 				return usagef("--for: %s is less than a second; give a duration such as 1h", lasts)
 			}
+			if action == "allow" && cmd.Flags().Changed("app") && rule.App == "" {
+				if err := t.cli.lift(cmd.Context(), rule.Force, emptyRestrictionError("--app", "allows the clients at all apps")); err != nil {
+					return err
+				}
+			}
 			rule.Clients, rule.For = args[0], int64(lasts/time.Second)
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				made, err := pop.SetClientRule(ctx, rule)
@@ -200,7 +205,7 @@ enabled backend there.`,
 	cmd.Flags().DurationVar(&lasts, "for", 0, "lifetime of the rule, a `duration` such as 1h or 7d (default until the rule is removed)")
 	cmd.Flags().BoolVar(&rule.Force, "force", false, map[string]string{
 		"deny":  "continue even if the rule also shuts out the clients of another app at the default listener",
-		"allow": forceGuardHelp + ", or the rule publishes a loopback server that may trust all clients",
+		"allow": forceGuardHelp + ", --app is empty, or the rule publishes a loopback server that may trust all clients",
 	}[action])
 	return cmd
 }

@@ -66,7 +66,7 @@ func (r Route) checkEndings() error {
 		case s.Name != "allow" && s.Name != "status":
 			return fmt.Errorf("%s: a route with file extensions can only set response headers, allow clients, or refuse with a status; use a path", s.Name)
 		case value == Off:
-			return fmt.Errorf("%s: cannot be off for file extensions; give the restriction a longer path, or '' to remove it", s.Name)
+			return fmt.Errorf("%s: cannot be off for file extensions; give the restriction a longer path, or remove it by '' with --force", s.Name)
 		case !Guards(s.Name, value):
 			return errors.New("status: a route with file extensions can only refuse; give 400 or more")
 		}
