@@ -346,9 +346,9 @@ func TestReplayToAPreferredInstance(t *testing.T) {
 	}
 	dead, foreign := deadBackend(t, "dead").at(3), machine("foreign")
 	foreign.app = "tenants"
-	service, tenants := site("web"), site("tenants")
-	service.Replay, tenants.ReplayFrom = true, "web"
-	r := startSites(t, setup{BackendWait: time.Millisecond, targets: []target{machine("near"), machine("far").at(2), dead, foreign}}, service, tenants)
+	service := site("web")
+	service.Replay = true
+	r := startSites(t, setup{BackendWait: time.Millisecond, targets: []target{machine("near"), machine("far").at(2), dead, foreign}}, service)
 	b := r.browser(t, "HTTP/2.0")
 	for _, c := range []struct {
 		to     string
@@ -366,8 +366,6 @@ func TestReplayToAPreferredInstance(t *testing.T) {
 		{"prefer_instance=", 502, "replayed"},
 		{"instance=near;prefer_instance=far", 502, "replayed"},
 		{"prefer_instance=far;instance=near", 502, "replayed"},
-		{"app=tenants;instance=foreign", 200, "foreign got form"},
-		{"app=tenants;prefer_instance=foreign", 502, "replayed"},
 	} {
 		t.Run(c.to, func(t *testing.T) {
 			b.do(t, "POST", "/", strings.NewReader("form"), "To", c.to, "Fly-Preferred-Instance-Unavailable", "forged").expect(t, c.status, c.text)

@@ -79,6 +79,7 @@ func TestAReplayReachesOnlyTheTenantThatItNames(t *testing.T) {
 		{"/broken", toAcme, 500, "acme"},
 		{"/jump", toAcme, 502, "replayed"},
 		{"/", "app=tenants;instance=", 502, "replayed"},
+		{"/", "app=tenants;prefer_instance=acme", 502, "replayed"},
 		{"/", "app=tenants;instance", 502, "replayed"},
 		{"/", "app=tenants;region=", 502, "replayed"},
 		{"/", "app=;instance=acme", 502, "replayed"},
