@@ -40,6 +40,12 @@ func copyOfSource(t *testing.T) string {
 	return dir
 }
 
+// overlayOfRealFile returns a file for the go command's -overlay, by which builds embed the real country file in the place of path.
+// They can then use the build cache.
+func overlayOfRealFile(t *testing.T, path string) string {
+	return file(t, fmt.Appendf(nil, `{"Replace": {%q: %q}}`, path, file(t, embedded)))
+}
+
 func TestScriptRenewsTheCountryFile(t *testing.T) {
 	needs.Slow(t)
 	if _, err := exec.LookPath("curl"); err != nil {
@@ -54,9 +60,10 @@ func TestScriptRenewsTheCountryFile(t *testing.T) {
 		}
 		return data
 	}
+	goFlags := os.Getenv("GOFLAGS") + " -overlay=" + overlayOfRealFile(t, filepath.Join(root, countries))
 	update := func(url string) (string, error) {
 		cmd := exec.Command(filepath.Join(root, "geo/update_country_file.sh"), url)
-		cmd.Env = append(os.Environ(), "no_proxy=127.0.0.1")
+		cmd.Env = append(os.Environ(), "no_proxy=127.0.0.1", "GOFLAGS="+goFlags)
 		out, err := cmd.CombinedOutput()
 		return string(out), err
 	}
