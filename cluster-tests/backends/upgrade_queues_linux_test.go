@@ -37,9 +37,7 @@ func queueJobs(t *testing.T, pops int) (*harness.Mesh, *singleWorker) {
 	})
 	harness.MustRunAt(t, m.POPs[0], "service add jobs --mode tcp --http --affinity-ttl 0 --long-jobs --answer-timeout 10m --queue-timeout 10m")
 	harness.MustRunAt(t, m.POPs[0], "backend add worker --app jobs --region sa --pop= --addr %s --hard 1 --wait 60s", addr)
-	if pops > 1 {
-		waitForShares(t, m, "worker")
-	}
+	waitForAll(t, m.POPs, func(p *harness.POP) error { return p.CheckConnections("worker", 0) })
 	for _, p := range m.POPs {
 		visitor := harness.NewVisitor(t, p.ListenAddr(), false)
 		for range jobsPerPOP {

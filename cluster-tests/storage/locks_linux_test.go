@@ -2,8 +2,10 @@ package storage
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
 	"os"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"testing"
@@ -69,4 +71,29 @@ func TestNoNameOfTheDatabaseDropsItsLocks(t *testing.T) {
 	harness.Rename(t, p.Dir+"/symbolic.pem", p.Dir+"/.token")
 	p.Reload(t, "EDGEPROXY_API_TOKEN", "part of the POP's database")
 	expectLocks(t, p, "a reload of the settings")
+}
+
+func TestWritesLeaveNoDescriptorOfTheDatabaseOpen(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	p := harness.NewMesh(t, 1).POPs[0]
+	descriptors := func() (n int) {
+		links, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", p.PID)) // the pattern is valid
+		for _, link := range links {
+			if target, _ := os.Readlink(link); target == p.DB+"-wal" { // a descriptor may have closed
+				n++
+			}
+		}
+		return n
+	}
+	const writes = 20
+	for i := range writes {
+		p.SQL(t, fmt.Sprintf("INSERT INTO backends (id, app, region, wg_ip, port, healthy) VALUES ('b%d', 'web', 'eu', '192.0.2.1', 80, 0)", i))
+		p.WaitFor(t, func() error {
+			_, err := p.BackendInfo(fmt.Sprint("b", i))
+			return err
+		})
+	}
+	if n := descriptors(); n == 0 || n >= writes/2 {
+		t.Errorf("the POP has %d descriptors of its log after %d writes", n, writes)
+	}
 }

@@ -146,7 +146,7 @@ func isLogRemoved(log string) bool {
 }
 
 func copyLog(from, to string) (err error) {
-	in, err := disk.OpenEvenIfClaimed(from)
+	in, err := disk.OpenLog(from)
 	if err != nil {
 		return err
 	}

@@ -24,7 +24,7 @@ const (
 // ignores, because they or an earlier frame are damaged. It is 0 for a log that ends within
 // a transaction, and for old frames from before the last restart of the log.
 func lostFrames(log string) (int, error) {
-	f, err := disk.OpenEvenIfClaimed(log)
+	f, err := disk.OpenLog(log)
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil
 	}
@@ -100,4 +100,13 @@ func (w *walSum) verify(frame []byte) bool {
 	w.add(frame[:8])
 	w.add(frame[frameHeader:])
 	return w.matches(frame[16:frameHeader])
+}
+
+// syncLog syncs a write-ahead log to disk.
+func syncLog(log string) error {
+	f, err := disk.OpenLog(log)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
 }

@@ -147,7 +147,8 @@ func Open(path string) (*File, error) {
 	return OpenEvenIfClaimed(path)
 }
 
-// OpenEvenIfClaimed is Open for code that means to read a database's own files.
+// OpenEvenIfClaimed is Open for code that means to read a database's own file. Each call holds a descriptor until the
+// database is closed, so it is only for rare events.
 func OpenEvenIfClaimed(path string) (*File, error) {
 	f, err := os.Open(path)
 	if err != nil {
@@ -159,6 +160,9 @@ func OpenEvenIfClaimed(path string) (*File, error) {
 	}
 	return NewFile(f, IDOf(info)), nil
 }
+
+// OpenLog opens the write-ahead log of a database. SQLite has no lock on that file, so its descriptor can be closed at once.
+func OpenLog(path string) (*os.File, error) { return os.Open(path) }
 
 // ReadFile is like os.ReadFile, but uses Open.
 func ReadFile(path string) ([]byte, error) {

@@ -16,6 +16,9 @@ func streamPair() (local, remote *os.File, err error) { return socketPair(syscal
 // write to the writer as one whole message. Both ends can be passed to other processes.
 func Mailbox() (reader, writer *os.File, err error) { return socketPair(syscall.SOCK_DGRAM) }
 
+// socketBuffer is about the default of Linux. That of macOS limits a datagram to 2 KB.
+const socketBuffer = 208 << 10
+
 func socketPair(kind int) (*os.File, *os.File, error) {
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
@@ -25,6 +28,9 @@ func socketPair(kind int) (*os.File, *os.File, error) {
 	}
 	for _, fd := range fds {
 		syscall.CloseOnExec(fd)
+		for _, buffer := range []int{syscall.SO_SNDBUF, syscall.SO_RCVBUF} {
+			_ = syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, buffer, socketBuffer) // the default serves small messages
+		}
 	}
 	return os.NewFile(uintptr(fds[0]), "own"), os.NewFile(uintptr(fds[1]), "its"), nil
 }

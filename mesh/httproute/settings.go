@@ -46,7 +46,7 @@ type Setting struct {
 // beside an older POP, like an option with schema.Column.IsNew.
 var Settings = []Setting{
 	{Name: "allow", Role: Selects, Kind: Many, limit: 256, hasNetworks: true, parse: parseClients,
-		Help: "`networks` or countries that are allowed, separated by commas, spaces or line breaks; others get 403"},
+		Help: "`networks` or countries that are allowed, separated by commas; others get 403"},
 	{Name: "rate_limit", Role: Limits, parse: parseRate,
 		Help: "`rate` of requests that one client may send to all POPs together, such as 10/1m; further ones get 429"},
 	{Name: "methods", Role: Decorates, Kind: Many, limit: 17, needs: "rate_limit", parse: parseMethod,

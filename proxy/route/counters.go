@@ -92,16 +92,16 @@ func (o *pickOptions) reserve(t *Target) bool {
 	if t.hardLimit == 0 {
 		return t.Reserve(o.retention)
 	}
-	isReserved := !t.isOwedToOlder(o.now) && t.take(o.asWaiter())
+	isReserved := !t.isOwedToOlder(o.now) && t.takeFrom(t.counter(), o.asWaiter())
 	if !isReserved && !t.strict { // the search checks rights in any case
 		o.checksCeilings = true
 	}
 	return isReserved
 }
 
-// take reserves a slot at a target with a hard limit, unless a client of a link is faster.
-func (t *Target) take(w waiter) bool {
-	if !t.counter().take(t, w) {
+// takeFrom reserves a slot at a target with a hard limit, unless a client of a link is faster.
+func (t *Target) takeFrom(c counter, w waiter) bool {
+	if !c.take(t, w) {
 		return false
 	}
 	if !t.strict && t.lostToLink() {

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/proxy/route/permits"
+	"github.com/edgeproxy/edgeproxy/proxy/route/reports"
 )
 
 // This file connects package permits with the picks of an old process, and with the slots of its successor.
@@ -39,9 +40,12 @@ func (l *limits) Retire(now time.Time) {
 // other POPs. So of that reserve the process keeps only an equal share, and at most a fifth of the limit.
 func (t *Target) fixCeiling(pops int64, retention float64, now time.Time) {
 	u, ceiling := t.Slot.ensureUsage(), t.meshCounter().ceiling(t, now)
-	if t.isLeased() {
+	switch {
+	case t.isLeased():
 		u.lease.Freeze(min(ceiling, t.Slot.Connections()+max(t.hardLimit/max(pops, 5), 1)))
-	} else {
+	case t.isCountedAtPOP: // the backend's POP refuses what is too much
+		u.share.Retire(t.limit(retention), t.hardLimit)
+	default:
 		u.share.Retire(min(ceiling, t.limit(retention)), t.hardLimit/pops)
 	}
 }
@@ -95,32 +99,33 @@ func (l *limits) GrantPermits(ask permits.Ask, now time.Time) permits.Answer {
 const maxPermits = 1024
 
 func (l *limits) grantAt(id string, wanted int64, client waiter) (granted int64, isFull bool) {
-	table := l.table.Load()
-	target := table.target(id)
-	if target == nil || target.hardLimit == 0 {
-		// The rows have changed since the upgrade, and the old process may know no other backend. No POP sends new clients to
-		// one that is drained or removed, so the counts suffice there.
-		byCounts := Target{Slot: l.estimate.slotFor(id)}
-		if b, exists := table.Snapshot.Backend(id); exists {
-			byCounts.hardLimit, byCounts.meshLimit = b.HardLimit, b.HardLimit
-		}
-		for granted < wanted && byCounts.Reserve(1) {
-			granted++
-		}
-		return granted, granted < wanted
-	}
-	for granted < wanted && target.take(client) {
+	target, counter := l.targetForOlder(id)
+	for granted < wanted && target.takeFrom(counter, client) {
 		granted++
 	}
 	if granted == wanted {
 		return granted, false
 	}
 	target.Slot.ensureUsage().permits.Owe(client.now)
-	counter := target.counter()
 	for range wanted - granted {
 		counter.ask(target, client)
 	}
 	return granted, counter.prospect(target, client.now) != likely
+}
+
+// targetForOlder returns a target and its counter, even if the backend has been drained or removed since the upgrade. The old
+// process may know no other one. Such a backend has no lender, but shares follow from its row alone.
+func (l *limits) targetForOlder(id string) (*Target, counter) {
+	table := l.table.Load()
+	if target := table.target(id); target != nil && target.hardLimit > 0 {
+		return target, target.counter()
+	}
+	target := &Target{Slot: l.estimate.slotFor(id), hardLimit: reports.MaxConnections}
+	if b, exists := table.Snapshot.Backend(id); exists && b.HardLimit > 0 {
+		target.hardLimit = b.HardLimit
+	}
+	target.meshLimit = target.hardLimit
+	return target, byShares{}
 }
 
 // isOwedToOlder reports whether the next free slot of the target is for a client of an old process, which has waited longer.

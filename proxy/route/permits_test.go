@@ -149,12 +149,27 @@ func TestOldProcessGoesOnWithoutItsSuccessor(t *testing.T) {
 	}
 }
 
-func TestOldProcessReachesABackendThatWasDrainedLater(t *testing.T) {
+func TestOldProcessSharesABackendThatWasDrainedLater(t *testing.T) {
 	u := upgradeWithOldProcess(newSharingMesh(limitedDB(3)))
 	drained := limitedDB(3)
 	drained.Draining = true
 	u.setBackends(0, drained)
+	u.pickOld(5)
+	u.exchange()
+	if u.counted != 1 {
+		t.Errorf("%d permits without a claim, want the equal share of 1", u.counted)
+	}
 	if served := u.waitOld(5); served != 3 {
 		t.Errorf("%d of its clients got the only backend that it knows, want 3", served)
+	}
+}
+
+func TestHandoverKeepsTheSlotsThatTheBackendsPOPCounts(t *testing.T) {
+	counted := limitedDB(2)
+	counted.At = "0"
+	m := newSharingMesh(counted)
+	m.routers[0].Retire(m.now)
+	if m.pick(0, 5, true); len(m.open[0]) != 2 {
+		t.Errorf("%d of 2 slots", len(m.open[0]))
 	}
 }

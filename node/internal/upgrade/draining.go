@@ -25,6 +25,8 @@ import (
 //	reporter.Drain(onEnd)                                           // from then on, until it has no connections
 //
 //	var p upgrade.DrainingProcesses // in every newer process
+//	p.UseRouter(router)
+//	p.UseKeys(keys, readiness)
 //	err := p.Start(sockets, &router.Slots, bindings)
 //	p.GrantPermits(ctx)
 //	n := p.Active()
@@ -68,6 +70,7 @@ type process struct {
 	demands []wake.Demand            // as added to the router
 	memory  atomic.Int64
 
+	unanswered  uint64        // permits.Ask.Seq of the last Ask before GrantPermits
 	grantedIn   uint64        // permits.Ask.Seq of the last answer with permits
 	counted     chan struct{} // closed when its counts rise only by permits, or it has sent some and does not ask
 	markCounted func()
@@ -103,6 +106,8 @@ func (p *DrainingProcesses) read(conn net.Conn, older *process) {
 	defer older.markCounted()
 	buf := make([]byte, 64<<10)
 	lastReport := time.Now()
+	var lostSentAt time.Time
+	var sendsLost bool // for each message of the present list
 	for timeout := firstReportTimeout; ; timeout = reportTimeout {
 		_ = conn.SetReadDeadline(time.Now().Add(timeout))
 		n, err := conn.Read(buf)
@@ -111,7 +116,13 @@ func (p *DrainingProcesses) read(conn net.Conn, older *process) {
 		case err == nil && json.Unmarshal(buf[:n], &m) == nil:
 			lastReport = time.Now()
 			p.merge(conn, older, m)
-			p.answer(conn, m)
+			if m.First { // lists come much more often while clients wait, and a Lost makes the process inspect all its connections
+				sendsLost = lastReport.Sub(lostSentAt) >= reportInterval/2
+			}
+			if sendsLost && m.Counts != nil {
+				lostSentAt = lastReport
+				p.answer(conn, m)
+			}
 			p.renew(m.Clients, lastReport)
 			if m.Demands != nil {
 				p.followDemands(conn, older, m.Demands)

@@ -21,12 +21,18 @@ const (
 	maxCountsWait = 500 * time.Millisecond
 )
 
-// GrantPermits begins to give slots to the older processes. Call it when the router knows how this POP shares the hard limits,
-// and before this process accepts clients. It returns when the older processes have stopped using their own shares, and their counts are here.
+// GrantPermits begins to answer the older processes. Call it when the router knows how this POP shares the hard limits, just
+// before this process accepts clients. Until then they keep their own shares, because this process may still fail.
+// It returns when they have given those up, and their counts are here.
 func (p *DrainingProcesses) GrantPermits(ctx context.Context) {
 	p.mu.Lock()
 	p.grants = true
 	all := slices.Collect(maps.Values(p.conns))
+	for conn, older := range p.conns {
+		if older.unanswered > 0 {
+			sendPermits(conn, permits.Answer{Seq: older.unanswered})
+		}
+	}
 	p.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, maxCountsWait)
 	defer cancel()
@@ -45,17 +51,21 @@ func (p *DrainingProcesses) applyList(conn net.Conn, older *process, counts map[
 		older.markCounted()
 		return
 	}
-	answer, _ := json.Marshal(p.grant(older, counts, *last.Ask, last.Admits)) // cannot fail: strings and numbers only
-	sendAnswer(conn, Lost{permitsKey: {string(answer)}})
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	answer := p.grantLocked(older, counts, *last.Ask, last.Admits)
+	if p.grants {
+		sendPermits(conn, answer)
+	} else {
+		older.unanswered = answer.Seq
+	}
 	if last.Ask.Ack > 0 {
 		older.markCounted()
 	}
 }
 
-// grant replaces the counts of an older process, and adds the slots that it gets.
-func (p *DrainingProcesses) grant(older *process, counts map[string]DrainingCount, ask permits.Ask, admits bool) permits.Answer {
-	p.mu.Lock()
-	defer p.mu.Unlock()
+// grantLocked replaces the counts of an older process, and adds the slots that it gets.
+func (p *DrainingProcesses) grantLocked(older *process, counts map[string]DrainingCount, ask permits.Ask, admits bool) permits.Answer {
 	if lacksLastGrant := ask.Ack < older.grantedIn; lacksLastGrant {
 		return permits.Answer{Seq: ask.Seq}
 	}
@@ -70,6 +80,11 @@ func (p *DrainingProcesses) grant(older *process, counts map[string]DrainingCoun
 		older.grantedIn = ask.Seq
 	}
 	return answer
+}
+
+func sendPermits(conn net.Conn, answer permits.Answer) {
+	body, _ := json.Marshal(answer) // cannot fail: strings and numbers only
+	sendAnswer(conn, Lost{permitsKey: {string(body)}})
 }
 
 func addSlots(counts map[string]DrainingCount, slots map[string]int64) {

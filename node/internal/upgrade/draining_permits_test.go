@@ -1,9 +1,12 @@
 package upgrade
 
 import (
+	"encoding/json"
+	"net"
 	"path/filepath"
 	"reflect"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -32,7 +35,7 @@ func TestSuccessorCountsEachPermitUntilItsEndIsReported(t *testing.T) {
 		{"all have ended", 5, 0, 0, 0, 0, 0},
 	} {
 		ask := permits.Ask{Seq: uint64(i + 1), Ack: c.ack, Wanted: map[string]int64{"db": c.wanted}, Unused: map[string]int64{"db": c.unused}}
-		answer := p.grant(older, map[string]DrainingCount{"db": {Slots: c.open}}, ask, false)
+		answer := p.grantLocked(older, map[string]DrainingCount{"db": {Slots: c.open}}, ask, false)
 		if counted := router.Slots.Get("db").Connections(); answer.Granted["db"] != c.granted || counted != c.counted {
 			t.Errorf("%s: %d permits and %d slots in all, want %d and %d", c.name, answer.Granted["db"], counted, c.granted, c.counted)
 		}
@@ -64,4 +67,28 @@ func TestEachSuccessorReadsThePeerReports(t *testing.T) {
 			t.Errorf("got %+v, want %+v", s.PeerReports[0], report)
 		}
 	}
+}
+
+// A successor can fail until it serves, and the old process has to serve all clients meanwhile.
+func TestSuccessorAnswersOnlyWhenItIsAboutToServe(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		router, older := route.NewRouter(affinity.NewAddresses(0, 0)), newProcess()
+		conn, oldEnd := net.Pipe()
+		defer oldEnd.Close()
+		answers := make(chan Lost, 1)
+		go func() {
+			var answer Lost
+			_ = json.NewDecoder(oldEnd).Decode(&answer) // an empty one fails the test
+			answers <- answer
+		}()
+		p := DrainingProcesses{router: router, slots: &router.Slots, conns: map[net.Conn]*process{conn: older}}
+		p.merge(conn, older, message{First: true, Last: true, Ask: &permits.Ask{Seq: 7}})
+		if synctest.Wait(); len(answers) > 0 {
+			t.Fatal("the old process has lost its share too early")
+		}
+		p.GrantPermits(t.Context())
+		if answer, _ := (<-answers).permits(); answer.Seq != 7 {
+			t.Errorf("got %+v, want the answer to its last Ask", answer)
+		}
+	})
 }

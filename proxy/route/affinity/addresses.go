@@ -17,7 +17,7 @@ type ClientKey struct {
 	Client netip.Addr
 }
 
-// KeyOf returns the affinity key of a client.
+// KeyOf returns the ClientKey of a client.
 func KeyOf(app string, client netip.Addr) ClientKey {
 	client = client.Unmap().WithZone("")
 	if client.Is6() {

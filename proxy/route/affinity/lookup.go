@@ -59,15 +59,14 @@ func (t *Table) AwaitsLookup(k Key, now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	state, isListed := l.keys[k]
-	isOverdue := !l.deadline.IsZero() && now.After(l.deadline)
-	isFull := !isListed && len(l.keys) >= maxLookups
-	if isOverdue || isFull {
+	if !isListed && len(l.keys) >= maxLookups {
 		return false
 	}
 	state.pickedAt = now
 	l.keys[k] = state
 	loops.Wake(l.due)
-	return !state.isUnbound
+	isOverdue := !l.deadline.IsZero() && now.After(l.deadline)
+	return !state.isUnbound && !isOverdue
 }
 
 // Due returns a channel that gets a value when Pending may have keys. It is for one receiver.
@@ -82,7 +81,8 @@ func (l *Lookup) Pending(limit int, now time.Time) (keys []Key) {
 		if len(keys) == limit {
 			break
 		}
-		if now.Sub(state.pickedAt) > keepAsking || l.table.Get(k, now) != "" {
+		isSettled := !l.isAsking && l.table.Get(k, now) != "" // only an answer shows that a silent successor is back
+		if isSettled || now.Sub(state.pickedAt) > keepAsking {
 			delete(l.keys, k)
 		} else {
 			keys = append(keys, k)

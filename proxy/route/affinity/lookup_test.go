@@ -59,3 +59,20 @@ func TestLookupHoldsAKeyThatComesLongAfterTheHandover(t *testing.T) {
 		t.Error("the client does not wait")
 	}
 }
+
+func TestLookupHoldsKeysAgainWhenASuccessorAnswersAgain(t *testing.T) {
+	old, late := newTable(100), t0.Add(time.Minute)
+	lookup := old.BeginLookup(t0)
+	old.AwaitsLookup(key("chat", 1), t0)
+	lookup.Pending(10, t0) // the next handover takes long
+	if old.AwaitsLookup(key("chat", 2), late) {
+		t.Fatal("a client waits for a silent successor")
+	}
+	old.Bind(key("chat", 2), "", "web-1", late)
+	if pending := lookup.Pending(10, late); len(pending) > 0 {
+		lookup.Apply(newTable(100).Answer(pending, late), late)
+	}
+	if !old.AwaitsLookup(key("chat", 3), late) {
+		t.Error("a client does not wait for the successor that has answered")
+	}
+}

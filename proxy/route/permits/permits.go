@@ -5,7 +5,7 @@
 //
 //	process.Retire(now)     // in the old process; it keeps its share until the first answer
 //	backend.Miss()          // a client has found no permit
-//	ask := process.Ask(backends, now)
+//	ask := process.Ask(backends, isGone, now)
 //	process.Apply(answer, backends, now)
 //	backend.Take()          // for one connection
 //
@@ -120,6 +120,7 @@ type Process struct {
 
 	seq        uint64
 	answeredAt time.Time
+	kept       []InUse // those with a keptOpen
 }
 
 // Retire begins the wait for a successor.
@@ -150,6 +151,7 @@ func (p *Process) Ask(backends []InUse, isGone bool, now time.Time) Ask {
 		for _, b := range backends {
 			b.Permits.keptOpen.Store(b.Open)
 		}
+		p.kept = backends
 		p.isAlone.Store(true)
 	}
 	p.seq++
@@ -185,6 +187,10 @@ func (p *Process) Apply(a Answer, backend func(id string) *Backend, now time.Tim
 	p.answeredAt = now
 	p.ack.Store(a.Seq)
 	p.isAlone.Store(false)
+	for _, b := range p.kept {
+		b.Permits.keptOpen.Store(0)
+	}
+	p.kept = nil
 	if usedOwnSlots || len(a.Granted) > 0 { // the successor, or the one after it, needs the new counts at once
 		p.Wake()
 	}
