@@ -357,6 +357,7 @@ func TestReplayToAPreferredInstance(t *testing.T) {
 	}{
 		{"prefer_instance=far", 200, "far got form in place of []"},
 		{"app=web;prefer_instance=far", 200, "far got form in place of []"},
+		{"prefer_instance=far;region=zz", 200, "far got form in place of []"},
 		{"prefer_instance=gone", 200, `near got form in place of ["gone"]`},
 		{"prefer_instance=dead", 200, `near got form in place of ["dead"]`},
 		{"prefer_instance=foreign", 200, `near got form in place of ["foreign"]`},

@@ -3,6 +3,7 @@ package backends
 import (
 	"fmt"
 	"net/http"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -49,17 +50,23 @@ func queueJobs(t *testing.T, pops int) (*harness.Mesh, *singleWorker) {
 		}
 	}
 	t.Cleanup(w.clients.Wait)
+	waitForQueues(t, m, pops*jobsPerPOP-1)
+	return m, w
+}
+
+// waitForQueues waits until the metrics of the POPs count so many waiting jobs.
+func waitForQueues(t *testing.T, m *harness.Mesh, want int) {
+	t.Helper()
 	harness.Eventually(t, harness.WaitTimeout, func() error {
 		var waiting float64
 		for _, p := range m.POPs {
 			waiting += p.Metric(t, "edgeproxy_http_queued_requests", `app="jobs"`)
 		}
-		if int(waiting) != pops*jobsPerPOP-1 {
+		if int(waiting) != want {
 			return fmt.Errorf("%v jobs wait", waiting)
 		}
 		return nil
 	})
-	return m, w
 }
 
 // finishJobs ends so many jobs, each when it has begun.
@@ -85,6 +92,7 @@ func TestQueuesOfOldProcessesKeepTheLimit(t *testing.T) {
 			for _, p := range m.POPs {
 				p.Upgrade(t)
 			}
+			waitForQueues(t, m, pops*jobsPerPOP-1)
 			w.finishJobs(t, 2)
 			m.POPs[0].Upgrade(t) // the oldest process now asks the newest
 			w.finishJobs(t, pops*jobsPerPOP-2)
@@ -102,4 +110,18 @@ func TestQueueOfAnOldProcessOutlivesItsSuccessor(t *testing.T) {
 	}
 	w.finishJobs(t, jobsPerPOP)
 	w.clients.Wait()
+}
+
+// An old process does not learn of a drain, so the wait for that must include its queue.
+func TestDrainWaitsForTheQueueOfAnOldProcess(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	m, w := queueJobs(t, 1)
+	m.POPs[0].Upgrade(t)
+	waitForQueues(t, m, jobsPerPOP-1)
+	code, out, stderr := m.POPs[0].Run(t, "backend", "drain", "worker", "--wait", "1s")
+	if want := fmt.Sprint(jobsPerPOP, " connections"); code == 0 || !strings.Contains(out+stderr, want) {
+		t.Errorf("exit code %d, want a failure that names %s: %s%s", code, want, out, stderr)
+	}
+	w.finishJobs(t, jobsPerPOP)
+	harness.MustRunAt(t, m.POPs[0], "backend drain worker --wait 60s")
 }

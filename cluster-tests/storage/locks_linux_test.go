@@ -50,6 +50,9 @@ func TestNoNameOfTheDatabaseDropsItsLocks(t *testing.T) {
 	link(p.Dir+"/hard.pem", p.Dir+"/symbolic.pem")
 	harness.WaitForWarning(t, p, true, "hard.pem", "part of the POP's database")
 	expectLocks(t, p, "a scan of cert_dir")
+	if _, status, _ := p.Run(t, "status"); strings.Contains(status, filepath.Base(p.DB)+".key") {
+		t.Errorf("the POP takes its own key for that of a certificate:\n%s", status)
+	}
 
 	listen := harness.FreeAddress(t)
 	harness.Overwrite(t, site+"/index.html", []byte("a page"))

@@ -18,7 +18,8 @@ import (
 var errNotOneLine = errors.New("the value has a line break or another control character, or is not UTF-8")
 
 // linesToList writes commas, and not spaces, because a value of only blank lines must not count as the empty value.
-var linesToList = strings.NewReplacer("\n", ",", "\r", ",", "\t", ",", "\v", ",", "\f", ",")
+// It also takes out the byte order mark with which some editors begin a file.
+var linesToList = strings.NewReplacer("\n", ",", "\r", ",", "\t", ",", "\v", ",", "\f", ",", "\ufeff", ",")
 
 // Map has routes as JSON and YAML have them: the settings by name, for each pattern. A value is a string, a number, a
 // boolean, or a list of strings.

@@ -21,6 +21,7 @@ func numbered(format string, count, step int) (lines string) {
 func TestPublishedListsOfNetworks(t *testing.T) {
 	for _, c := range []struct{ name, text, want string }{
 		{"white space", "10.0.0.0/25\r\n\r\n10.0.0.128/25\tDE\u00a0::1, FR\n", "[10.0.0.0/25 10.0.0.128/25 ::1/128 DE FR]"},
+		{"a byte order mark", "\ufeff10.0.0.0/25\n", "[10.0.0.0/25]"},
 		{"repeated values", strings.Repeat("10.0.0.0/25\n10.0.0.128/25\n", 200), "[10.0.0.0/25 10.0.0.128/25]"},
 		{"at the limit", numbered("10.0.%d.0/24", 256, 1), "10.0.99.0/24"},
 		{"above the limit", numbered("10.0.%d.0/24", 256, 1) + "DE 10.0.7.7", "[10.0.0.0/16 DE]"},

@@ -1,7 +1,7 @@
 // Package certs has the certificates of one POP: those in files, and those that are ordered from
 // an authority for services.
 //
-//	c, err := certs.Open(dir, log)
+//	c, err := certs.Open(dir, database, log)
 //	c.LoadOrdered(cfg, mesh, key, log) // before the first client
 //	go c.Run(ctx)                      // follows the files and orders
 //	cert, err := c.ForAPI(hello)
@@ -38,13 +38,13 @@ type Certificates struct {
 	manager   *acme.Manager
 }
 
-// Open reads the certificates in a directory, or none if dir is "".
-func Open(dir string, log zerolog.Logger) (*Certificates, error) {
+// Open reads the certificates in a directory, or none if dir is "". database is the path of the POP's database.
+func Open(dir, database string, log zerolog.Logger) (*Certificates, error) {
 	log = log.With().Str("component", "certs").Logger()
 	if dir == "" {
 		return &Certificates{Store: certstore.New(log)}, nil
 	}
-	store, err := certstore.Open(dir, log)
+	store, err := certstore.Open(dir, database, log)
 	return &Certificates{Store: store}, err
 }
 

@@ -59,7 +59,11 @@ var steps = map[string]func(history){
 }
 
 func (h history) run() {
-	time.Sleep(2 * time.Second)
+	for _, pop := range modelPOPs { // otherwise the host of a room could still wait when the members come
+		for h.process(pop).sharer.AwaitsTable() {
+			time.Sleep(50 * time.Millisecond)
+		}
+	}
 	h.openRooms(6)
 	for range historyLength {
 		name := oneOf(h, slices.Sorted(maps.Keys(steps)))

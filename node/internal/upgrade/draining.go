@@ -36,8 +36,8 @@ import (
 //
 // Each older process sends all its counts a few times a second to a datagram socket. It is passed on
 // from process to process, so that after several upgrades the newest one has a socket for each of
-// those that still drain. The answers name the connections that
-// must end (see Lost), and give the older process slots for its waiting clients (see draining_permits.go).
+// those that still drain. The answers name the connections that must end (see Lost), and give the older
+// process slots for its waiting clients (see draining_permits.go).
 
 const (
 	firstReportTimeout = 2 * time.Second // its last report may have gone to the process before this one
@@ -51,7 +51,7 @@ type DrainingProcesses struct {
 	bindings DrainingBindings // gets the messages of SendClients and SendKeys
 	router   *route.Router    // see UseRouter
 
-	keys      *affinity.Table // set by UseKeys, as the next one
+	keys      *affinity.Table // UseKeys sets these two
 	readiness KeyReadiness
 
 	mu      sync.Mutex
@@ -68,12 +68,13 @@ type process struct {
 	partial map[string]DrainingCount // counts of a list that is not complete yet; nil if there is none
 	admits  bool                     // see message.Admits; also true until its first report, because its counts are unknown
 	demands []wake.Demand            // as added to the router
+	waiting map[string]int64         // the same
 	memory  atomic.Int64
 
 	unanswered  uint64        // permits.Ask.Seq of the last Ask before GrantPermits
 	grantedIn   uint64        // permits.Ask.Seq of the last answer with permits
-	counted     chan struct{} // closed when its counts rise only by permits, or it has sent some and does not ask
-	markCounted func()
+	counted     chan struct{} // closed when GrantPermits need not wait for it
+	markCounted func()        // closes counted, and may be called again
 }
 
 func newProcess() *process {
@@ -189,6 +190,7 @@ func (p *DrainingProcesses) setCountsLocked(older *process, counts map[string]Dr
 	older.counts, older.admits = counts, admits
 	if counts == nil { // the process has ended, or is silent
 		p.setDemandsLocked(older, nil)
+		p.setWaitingLocked(older, nil)
 	}
 	for _, other := range p.conns {
 		admits = admits || other.admits

@@ -54,6 +54,7 @@ func (p *DrainingProcesses) applyList(conn net.Conn, older *process, counts map[
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	answer := p.grantLocked(older, counts, *last.Ask, last.Admits)
+	p.setWaitingLocked(older, last.Waiting) // after the counts, which have the requests that have left a queue
 	if p.grants {
 		sendPermits(conn, answer)
 	} else {
@@ -80,6 +81,13 @@ func (p *DrainingProcesses) grantLocked(older *process, counts map[string]Draini
 		older.grantedIn = ask.Seq
 	}
 	return answer
+}
+
+func (p *DrainingProcesses) setWaitingLocked(older *process, waiting map[string]int64) {
+	if len(waiting)+len(older.waiting) > 0 {
+		p.router.Waitlist().ReplaceOlder(older.waiting, waiting)
+	}
+	older.waiting = waiting
 }
 
 func sendPermits(conn net.Conn, answer permits.Answer) {

@@ -36,12 +36,13 @@ type Waitlist struct {
 
 	mu       sync.Mutex // no other lock is taken under it
 	apps     map[WaitQueue]string
+	older    map[string]int64 // by app: requests that wait in older processes of this POP
 	earliest time.Time
 }
 
 // NewWaitlist returns an empty list, which ignores nudges until Pace allows them.
 func NewWaitlist() *Waitlist {
-	return &Waitlist{nudges: make(chan struct{}, 1), apps: map[WaitQueue]string{}}
+	return &Waitlist{nudges: make(chan struct{}, 1), apps: map[WaitQueue]string{}, older: map[string]int64{}}
 }
 
 // Add records that requests for an app wait in the queue.
@@ -77,6 +78,37 @@ func (l *Waitlist) Length(app string) (n int) {
 		}
 	}
 	return n
+}
+
+// Lengths returns the number of requests that wait in this process, by app.
+func (l *Waitlist) Lengths() map[string]int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	lengths := map[string]int64{}
+	for q, app := range l.apps {
+		lengths[app] += int64(q.Len())
+	}
+	return lengths
+}
+
+// ReplaceOlder replaces the Lengths of one older process of this POP. Both maps may be nil.
+func (l *Waitlist) ReplaceOlder(old, lengths map[string]int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for app, n := range lengths {
+		l.older[app] += n
+	}
+	for app, n := range old {
+		l.older[app] -= n
+	}
+	maps.DeleteFunc(l.older, func(_ string, n int64) bool { return n == 0 })
+}
+
+// Older returns the number of requests that wait in older processes of this POP, by app.
+func (l *Waitlist) Older() map[string]int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return maps.Clone(l.older)
 }
 
 // Serve is ServeNow if nudges are allowed. Otherwise each request finds its slot by polling.

@@ -1,7 +1,7 @@
 // Package certstore loads the certificates in a directory, for services that terminate TLS, and reloads
 // files that change.
 //
-//	store, err := certstore.Open("/etc/edgeproxy/certs", log)
+//	store, err := certstore.Open("/etc/edgeproxy/certs", database, log)
 //	go store.Run(ctx) // reloads changed files within two seconds
 //	config := &tls.Config{GetCertificate: func(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
 //		return store.GetCertificate(hello, []string{"www.example.com"})
@@ -84,9 +84,10 @@ func EndsSoon(notBefore, notAfter, now time.Time) bool {
 }
 
 // Open loads the certificates in dir. It returns an error only if it cannot read the directory.
-// Errors in files are in Problems.
-func Open(dir string, log zerolog.Logger) (*Store, error) {
+// Errors in files are in Problems. It skips the files that the POP keeps beside its database, whose path may be "".
+func Open(dir, database string, log zerolog.Logger) (*Store, error) {
 	s := newStore(dir, log, time.Now)
+	s.finder.database = database
 	if err := s.scan(nil); err != nil {
 		return nil, fmt.Errorf("cannot load certificates: %w: set cert_dir to a directory that this user can read", err)
 	}

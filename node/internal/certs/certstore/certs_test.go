@@ -196,7 +196,7 @@ func TestRemoved(t *testing.T) {
 }
 
 func TestDirectoryVanishes(t *testing.T) {
-	if _, err := Open(filepath.Join(t.TempDir(), "missing"), zerolog.Nop()); err == nil || !strings.Contains(err.Error(), "missing") || !strings.Contains(err.Error(), "cert_dir") {
+	if _, err := Open(filepath.Join(t.TempDir(), "missing"), "", zerolog.Nop()); err == nil || !strings.Contains(err.Error(), "missing") || !strings.Contains(err.Error(), "cert_dir") {
 		t.Errorf("%v", err)
 	}
 	dir := filepath.Join(t.TempDir(), "certs")
@@ -290,7 +290,7 @@ func TestProblemsAreLoggedOnce(t *testing.T) {
 	dir := t.TempDir()
 	writeFile(t, filepath.Join(dir, "a.pem"), []byte("x"))
 	var log bytes.Buffer
-	s, err := Open(dir, zerolog.New(&log))
+	s, err := Open(dir, "", zerolog.New(&log))
 	if err != nil {
 		t.Fatal(err)
 	}

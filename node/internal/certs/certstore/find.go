@@ -19,6 +19,8 @@ var extensions = []string{".pem", ".crt", ".cer", ".cert", ".der", ".key", ".rsa
 
 // finder finds the certificates in a directory. It reads only files that are new or have changed.
 type finder struct {
+	database string // path of the POP's database, or ""
+
 	known   map[string]*file // from the last search, by name
 	others  []*file          // files with another extension, without those in subdirectories
 	watch   *disk.Watch      // gets each path before it is read; may be nil
@@ -83,7 +85,7 @@ func (x *finder) findIn(dir, subdir string, read map[string]*file, now time.Time
 	for _, e := range entries {
 		path, name := filepath.Join(dir, subdir, e.Name()), printable(filepath.Join(subdir, e.Name()))
 		switch ext := strings.ToLower(filepath.Ext(path)); {
-		case strings.HasPrefix(e.Name(), "."), e.Name() == "lost+found":
+		case strings.HasPrefix(e.Name(), "."), e.Name() == "lost+found", x.isOwnFile(path):
 		case e.IsDir() || e.Type()&os.ModeSymlink != 0 && isDir(path):
 			subdirs = append(subdirs, e.Name())
 		case slices.Contains(extensions, ext):
@@ -105,6 +107,16 @@ func (x *finder) findIn(dir, subdir string, read map[string]*file, now time.Time
 		return archives, subdirs, nil
 	}
 	return matchFiles(files), subdirs, nil
+}
+
+// isOwnFile reports whether the POP keeps this file beside its database, as it does its own key.
+func (x *finder) isOwnFile(path string) bool {
+	if x.database == "" || !strings.HasPrefix(filepath.Base(path), filepath.Base(x.database)+".") {
+		return false
+	}
+	dir, err := os.Stat(filepath.Dir(path))
+	databaseDir, databaseErr := os.Stat(filepath.Dir(x.database))
+	return err == nil && databaseErr == nil && os.SameFile(dir, databaseDir)
 }
 
 func isDir(path string) bool {

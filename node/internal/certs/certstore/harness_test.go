@@ -118,7 +118,7 @@ func symlink(t testing.TB, to, path string) {
 
 func openStore(t testing.TB, dir string) *Store {
 	t.Helper()
-	s, err := Open(dir, zerolog.Nop())
+	s, err := Open(dir, "", zerolog.Nop())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -76,7 +76,9 @@ func (c *Connections) backendHere(ctx context.Context, q api.ConnectionQuery) ap
 	if len(all) == 0 {
 		return api.BackendAtPOP{POP: c.self, State: "missing"}
 	}
-	at := api.BackendAtPOP{POP: c.self, Connections: c.countOwn(snap, q.Backend)}
+	// An old process learns of no drain, so each request in its queue may still go to the backend.
+	queuedInOlder := c.router.Waitlist().Older()[all[0].App]
+	at := api.BackendAtPOP{POP: c.self, Connections: queuedInOlder + c.countOwn(snap, q.Backend)}
 	for i, b := range all {
 		if state := c.stateOf(snap, b); i == 0 || mesh.IsBetterState(state, at.State) {
 			at.State = state
