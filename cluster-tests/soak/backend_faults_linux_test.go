@@ -78,11 +78,9 @@ func (n *nemesis) forceFallback() func() {
 		b.agent.Kill()
 		b.Stop()
 	}
-	// The POPs list the backend as asleep before it has passed their checks, so only a request shows the end of its outage.
-	isBack := n.beginPeriod(backendOut, b.ID)
 	repair := n.takeOut(b, die, b.startAgent)
 	return func() {
 		repair()
-		n.whenWhole = append(n.whenWhole, func() { expectServer(n.pops, b) }, isBack)
+		n.whenWhole = append(n.whenWhole, func() { expectServer(n.pops, b) })
 	}
 }

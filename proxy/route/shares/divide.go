@@ -2,16 +2,22 @@ package shares
 
 import (
 	"sort"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/proxy/route/internal/hashes"
 	"github.com/edgeproxy/edgeproxy/proxy/route/regional"
 )
+
+// resizeTime is the time in which all POPs notice that one has come or gone. Their ranks depend on their number, so two
+// could take the same slot of a remainder meanwhile. A POP that has noticed the change therefore takes none for this time.
+const resizeTime = time.Second
 
 // party is a POP in the division of one hard limit. Its open connections cannot be taken from it.
 type party struct {
 	open, wanted int64
 	abstains     bool // see regional.Role
 	inherited    regional.Inheritance
+	lacksRank    bool // it takes nothing of a remainder, see resizeTime
 }
 
 // divide returns the slots that parties[self] gets of the limit. If not all get what they want,
@@ -34,7 +40,7 @@ func divide(limit int64, parties []party, self int) int64 {
 			remainder--
 		}
 	}
-	if remainder > 0 {
+	if remainder > 0 && !parties[self].lacksRank {
 		level++
 	}
 	return min(level, parties[self].wanted)
@@ -44,6 +50,9 @@ func divide(limit int64, parties []party, self int) int64 {
 func (p party) freeShare(free, count, rank int64) int64 {
 	if p.abstains {
 		return 0
+	}
+	if p.lacksRank {
+		free -= free % count
 	}
 	return (max(0, free)+count-1-rank)/count + p.inherited.Share(free, count)
 }

@@ -157,6 +157,10 @@ func (d *Division) Send(counts map[string]int64, notes *reports.OwnNotes) {
 // setCeilings derives the ceilings from what this POP has reported. It returns the note of an open question.
 func (d *Division) setCeilings() (question []reports.Note) {
 	x := d.x
+	if x.pops != d.POPs() {
+		x.pops, x.resizedAt = d.POPs(), d.now
+	}
+	x.lacksRank.Store(d.now.Sub(x.resizedAt) < resizeTime)
 	question = d.settle()
 	x.unidle = x.unidle[:0]
 	for _, b := range d.backends {
@@ -195,7 +199,7 @@ func (d *Division) setCeiling(b Backend) {
 		wanted += parties[rank].wanted
 	}
 	left := d.left(b)
-	parties[self] = party{wanted: s.settled.Load(), abstains: abstains, inherited: ranks.inheritedBy(self)}
+	parties[self] = party{wanted: s.settled.Load(), abstains: abstains, inherited: ranks.inheritedBy(self), lacksRank: d.x.lacksRank.Load()}
 	ceiling := min(divide(limit, parties, self), leftByRises(limit, parties, beforeRises, self), left)
 	parties[self].wanted = limit
 	s.setCeiling(ceiling, min(divide(limit, parties, self), left))

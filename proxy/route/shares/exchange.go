@@ -23,6 +23,7 @@ type Exchange struct {
 
 	peerCount atomic.Int64 // 0 if limits are not divided
 	rank      atomic.Int64 // of this POP's name
+	lacksRank atomic.Bool  // see resizeTime
 	isActive  atomic.Bool
 
 	router Router
@@ -33,9 +34,11 @@ type Exchange struct {
 	askedAt  time.Time // when another POP last raised a claim without a question
 
 	// Of the last round.
-	claimed  map[string]bool // backends that a POP claimed
-	unidle   []string        // backends whose share was not idle
-	hasWaits bool            // clients of this POP waited
+	pops      int             // see Division.POPs
+	resizedAt time.Time       // when that number last changed
+	claimed   map[string]bool // backends that a POP claimed
+	unidle    []string        // backends whose share was not idle
+	hasWaits  bool            // clients of this POP waited
 
 	// Of the last report.
 	sentClaims  map[string]int64

@@ -126,6 +126,6 @@ func (x *Exchange) Ceiling(s *Share, backend string, c Counts) int64 {
 	if whole := settled + free/pops; c.Own < whole {
 		return whole // the remainder does not matter yet
 	}
-	self := party{inherited: regional.Inheritance(s.inherited.Load())}
+	self := party{inherited: regional.Inheritance(s.inherited.Load()), lacksRank: x.lacksRank.Load()}
 	return settled + self.freeShare(free, pops, rankAt(backend, x.rank.Load(), pops))
 }
