@@ -16,13 +16,12 @@ func (a *Action) FrontScript() string {
 	return ""
 }
 
-// ServedByPHP returns what a backend with PHP has served if it has made this choice.
-func (a *Action) ServedByPHP(choice Choice) Served {
-	served := Served{Choice: choice}
+// frontPath returns the visitor's path of FrontScript, or "" if there is none.
+func (a *Action) frontPath() string {
 	if script := a.FrontScript(); script != "" {
-		served.Script = a.Root() + script[1:]
+		return a.Root() + script[1:]
 	}
-	return served
+	return ""
 }
 
 // matchFront returns the restrictions of a route's front controller, for a request for another path. As for /index.php,

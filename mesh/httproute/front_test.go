@@ -38,7 +38,7 @@ func TestFrontControllerKeepsItsOwnRestrictions(t *testing.T) {
 	} {
 		table := httproute.NewTable(mustParse(t, c.routes))
 		request := table.Match("", c.path)
-		script := table.MatchServed("", c.path, request.ServedByPHP(httproute.RouteScript), &request)
+		script := table.MatchServed("", c.path, httproute.Served{Choice: httproute.RouteScript}, &request)
 		if runs := script.Status == 0 && script.Allows(netip.MustParseAddr("203.0.113.1"), ""); runs != c.runs {
 			t.Errorf("%s: the script runs: %t, want %t", c.name, runs, c.runs)
 		}

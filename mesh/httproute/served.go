@@ -7,12 +7,12 @@ import (
 
 // Served says what a backend has chosen for a request. The zero value is the response of an app to the path itself.
 type Served struct {
-	Choice        Choice
-	FromDirectory bool   // the backend is a directory without PHP, so the response is the same for all users
-	NeedsGuard    bool   // an .htaccess admits only some clients
-	UnlessOpened  bool   // with NeedsGuard: a path that is Decision.Opened needs none
-	Fallback      string // the visitor's path of the page that replaces a missing file, or ""
-	Script        string // the visitor's path of the route's front controller if the backend has PHP, or ""
+	Choice         Choice
+	FromDirectory  bool   // the backend is a directory without PHP, so the response is the same for all users
+	NeedsGuard     bool   // an .htaccess admits only some clients
+	UnlessOpened   bool   // with NeedsGuard: a path that is Decision.Opened needs none
+	HasRouteScript bool   // the backend has PHP, and the route gives it a front controller
+	Fallback       string // the visitor's path of the page that replaces a missing file, or ""
 }
 
 // Choice says how a backend gets from a path to a file.
@@ -24,7 +24,7 @@ const (
 	IndexPage          // index.html of the path's directory
 	IndexScript        // index.php of the path's directory, unless that is the top
 	FrontScript        // index.php at the top: the front controller
-	RouteScript        // Served.Script
+	RouteScript        // Action.FrontScript
 )
 
 // Path returns the visitor's path of the served file, or "" if the request has named it.
@@ -35,7 +35,7 @@ func (s Served) Path(requested string, request *Decision) string {
 	case s.Choice == AsNamed, s.Fallback != "":
 		return s.Fallback
 	case s.Choice == RouteScript:
-		return s.Script
+		return request.frontPath()
 	case s.Choice == IndexPage:
 		return strings.TrimSuffix(requested, "/") + "/" + indexName
 	case s.Choice == IndexScript:

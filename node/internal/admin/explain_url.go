@@ -170,7 +170,7 @@ func (r explainedRequest) phpConditions(b api.Backend) []string {
 	if front != "/index.php" {
 		choice = httproute.RouteScript
 	}
-	return append(all, r.describe("The route of %s %s.", r.rules.ServedByPHP(choice))...)
+	return append(all, r.describe("The route of %s %s.", httproute.Served{Choice: choice})...)
 }
 
 // fileConditions describes the refusals that depend on which file a directory sends.
