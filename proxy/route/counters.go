@@ -19,7 +19,7 @@ type counter interface {
 	ask(t *Target, w waiter)
 }
 
-// waiter is what a counter needs to know of a pick.
+// waiter has the options of a pick that a counter reads.
 type waiter struct {
 	now         time.Time
 	retention   float64 // see Target.Reserve

@@ -16,7 +16,7 @@
 // So messages can be lost, repeated and reordered, and a limit is exceeded by at most that much for each lender that is
 // unsure at the same time. In a partition, each side has its own lender.
 //
-// A Scope says which apps are leased, and keeps the limit while the POPs disagree about the size of the mesh.
+// A Scope decides which apps are leased, and keeps the limit while the POPs disagree about the size of the mesh.
 //
 // The package reads no clock and does no I/O.
 package leases

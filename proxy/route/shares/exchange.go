@@ -74,7 +74,7 @@ func (x *Exchange) IsActive() bool { return x.isActive.Load() }
 // IsClaimed reports whether any POP claimed the backend in the last round.
 func (x *Exchange) IsClaimed(backend string) bool { return x.claimed[backend] }
 
-// News says what a report of a peer means for the next round.
+// News has the reasons for which a peer's report makes the next round urgent.
 type News struct {
 	NeedsAnswer bool // the peer waits for this POP's next report
 	HasWaits    bool // clients of the peer or of this POP wait, so a slot may have to move
