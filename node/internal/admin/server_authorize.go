@@ -50,6 +50,9 @@ func (s *Server) authorize(endpoints []endpoint) http.Handler {
 		}
 		_, pattern := routes.Handler(r)
 		role := cmp.Or(roles[pattern], api.RoleAdmin)
+		if isFromAgent := role == api.RoleAgent && r.Method == http.MethodPost; isFromAgent {
+			s.running.Parts.Warnings.RecordAgentToken(hash, heartbeatID(r))
+		}
 		switch {
 		case secret != "" && (isSameHash(hash, settingsHash) || isSameHash(hash, runHash)):
 			next.ServeHTTP(w, withAuthor(r, ""))
@@ -68,6 +71,14 @@ func (s *Server) authorize(endpoints []endpoint) http.Handler {
 			next.ServeHTTP(w, withAuthor(r.WithContext(ctx), t.Name))
 		}
 	})
+}
+
+// heartbeatID returns the ID of the backend if a request is a heartbeat, and otherwise "".
+func heartbeatID(r *http.Request) string {
+	if id, isHeartbeat := strings.CutPrefix(r.URL.Path, "/api/v1/heartbeat/"); isHeartbeat {
+		return id
+	}
+	return ""
 }
 
 // isSameHash compares in constant time. All hashes have the same length, so it does not reveal that of a token.

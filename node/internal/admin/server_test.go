@@ -20,6 +20,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/datalayer"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/events"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/losses"
+	"github.com/edgeproxy/edgeproxy/node/internal/status/warnings"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/rs/zerolog"
@@ -328,6 +329,7 @@ func newTestServer(cfg ServerConfig, rows api.POP) *Server {
 	router := route.NewRouter(affinity.NewAddresses(0, 0))
 	router.Update(snap, time.Now())
 	parts := Parts{Tokens: new(NewTokens(router, nil, time.Now)), Feed: events.New("sa", 1, nil), Losses: losses.New(router, nil, nil)}
+	parts.Warnings = warnings.NewTracker(warnings.Parts{Router: router}, nil, zerolog.Nop())
 	parts.DB = new(datalayer.Database)
 	parts.DB.Replace(&datalayer.Layer{})
 	cfg.Metrics = http.NotFoundHandler()

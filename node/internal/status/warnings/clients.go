@@ -13,8 +13,10 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/route/outlier"
 )
 
-// clientKinds are the warnings about how clients fare.
+// clientKinds are the warnings about how clients fare. A refused token comes first, because it causes the others.
 var clientKinds = []kind{
+	{id: "token-expires", severity: risk, extent: api.Total, local: true, polled: true, aboutBackends: true, find: endingTokens},
+
 	{id: "clients-fail", severity: outage, command: "edgeproxy backend list", grouped: true, find: failingClients},
 	{id: "backend-fails", severity: outage, extent: api.Partial, local: true, polled: true, grouped: true, find: failingBackends},
 	{id: "retry-hides-failures", severity: risk, local: true, polled: true, grouped: true, find: avoidedBackends},

@@ -24,7 +24,8 @@ func Subject(w api.Warning, snap *mesh.Snapshot) string {
 // of another kind. It would otherwise hide a new warning about the app.
 func appSubject(w api.Warning, snap *mesh.Snapshot) string {
 	k := kindIndex(w)
-	if isAboutServing := k >= 0 && (kinds[k].grouped || kinds[k].aboutBackends); !isAboutServing && w.Severity != outage {
+	isAboutServing := k >= 0 && (kinds[k].grouped || kinds[k].aboutBackends) && w.Help != "token-expires"
+	if !isAboutServing && w.Severity != outage {
 		return w.App + " (" + w.Help + ")"
 	}
 	s := snap.Service(snap.NamedBy[w.App])

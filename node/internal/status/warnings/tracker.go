@@ -40,6 +40,7 @@ type Tracker struct {
 	changed   atomic.Bool // see Signal
 	far       farRequests
 	atDefault listenerApps
+	tokens    agentTokens
 
 	mu      sync.Mutex
 	updated time.Time // start of the last update that was applied
@@ -186,7 +187,8 @@ func forWatchers(all []api.Warning, losses []api.AppWarning) (events []api.AppWa
 // update finds the warnings of the selected kinds. It holds no lock meanwhile, because a part may be stuck.
 func (t *Tracker) update(selected func(*kind) bool) *view {
 	p := &t.parts
-	v := &view{Parts: p, now: time.Now(), Facts: p.POP.Facts(), snap: p.Router.Snapshot(), pops: p.Mesh.POPs(), far: &t.far, atDefault: &t.atDefault}
+	v := &view{Parts: p, now: time.Now(), Facts: p.POP.Facts(), snap: p.Router.Snapshot(), pops: p.Mesh.POPs(),
+		far: &t.far, atDefault: &t.atDefault, tokens: &t.tokens}
 	found := map[key]*entry{}
 	for i := range kinds {
 		if k := &kinds[i]; selected(k) {
