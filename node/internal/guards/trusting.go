@@ -73,6 +73,22 @@ func trustingRefusal(before, after *mesh.Snapshot, pop POP) error {
 		place, human.List(sortedSet(ids), 5), trustingServers[port], port, shellescape.Quote(cmp.Or(first.site, "APP")))
 }
 
+// OpenServer is a trusting server that strangers reach.
+type OpenServer struct {
+	Backend *mesh.Backend
+	Kind    string // such as "Redis"
+}
+
+// OpenWithoutService returns the trusting servers that strangers reach at the default listener, in apps without a service.
+func OpenWithoutService(snap *mesh.Snapshot, pop POP) (all []OpenServer) {
+	for _, e := range exposures(snap, pop) {
+		if hasService := snap.Service(e.site).Mode != ""; !hasService {
+			all = append(all, OpenServer{e.backend, trustingServers[e.backend.Addr.Port()]})
+		}
+	}
+	return all
+}
+
 // exposures returns those of a snapshot. A temporary denial prevents none, because it ends by itself.
 func exposures(snap *mesh.Snapshot, pop POP) (all []exposure) {
 	backends := slices.Collect(snap.Where(Trusting))

@@ -52,3 +52,32 @@ func TestPanicModeIsNamedOnlyIfItCanHelpClients(t *testing.T) {
 		})
 	}
 }
+
+func TestDatabaseIsNamedOnlyIfStrangersReachItByDefault(t *testing.T) {
+	for name, c := range map[string]struct {
+		listener, ip string
+		port         int64
+		change       func(*fakePOP)
+		want         bool
+	}{
+		"PostgreSQL":        {listener: ":8080", ip: "127.0.0.1", port: 5432, want: true},
+		"a web app":         {listener: ":8080", ip: "127.0.0.1", port: 3000},
+		"another machine":   {listener: ":8080", ip: "10.0.0.1", port: 5432},
+		"loopback listener": {listener: "127.0.0.1:8080", ip: "127.0.0.1", port: 5432},
+		"no listener":       {ip: "127.0.0.1", port: 5432},
+		"a service":         {listener: ":8080", ip: "127.0.0.1", port: 5432, change: func(p *fakePOP) { p.addService("db", "") }},
+		"an allowlist": {listener: ":8080", ip: "127.0.0.1", port: 5432, change: func(p *fakePOP) {
+			p.rows.ClientRules = [][]any{row("client_rules", "id", "x", "clients", "all", "app", "db", "action", "deny")}
+		}},
+	} {
+		us, _ := twoPOPs()
+		us.facts.Listener.Addr = c.listener
+		us.addBackend("a", "db", "wg_ip", c.ip, "port", c.port)
+		if c.change != nil {
+			c.change(us)
+		}
+		if got := us.listKind("database-is-public"); (len(got) > 0) != c.want {
+			t.Errorf("%s: %+v", name, got)
+		}
+	}
+}

@@ -129,6 +129,22 @@ func appsMixed(v *view) []api.Warning {
 	return []api.Warning{w}
 }
 
+// publicDatabases names the apps that an earlier release, an agent or SQL has put at the default listener, and that
+// probably trust its clients. A service shows that an operator has decided about the app.
+func publicDatabases(v *view) (all []api.Warning) {
+	for _, s := range guards.OpenWithoutService(v.snap, guards.POP{Listen: v.Listener.Addr, App: v.Listener.App, Now: v.MeshTime}) {
+		b := s.Backend
+		w := api.Warning{App: b.App, Text: fmt.Sprintf("every client of the default listener (%s) reaches the backend %s and looks local to it, "+
+			"and %s (port %d) may ask local clients for no password", v.Listener.Addr, cmp.Or(b.Row, b.ID), s.Kind, b.Addr.Port())}
+		if app := shellescape.Quote(b.App); b.App != "" {
+			w.Text = b.App + ": " + w.Text + `; make the app private, or run "edgeproxy service add ` + app + `" if it is meant to be public`
+			w.Command = "edgeproxy service set " + app + " --private"
+		}
+		all = append(all, w)
+	}
+	return all
+}
+
 // ShutOuts warns if one app's rule for all clients shuts out those of another app. It names only the first such rule.
 func ShutOuts(snap *mesh.Snapshot, d DefaultListener, now time.Time) []api.Warning {
 	all := guards.ShutOuts(snap, guards.POP{Listen: d.Addr, App: d.App, Now: now})
