@@ -33,7 +33,10 @@ that is asleep is started, and the command shows for how long it has waited.`,
 		Long: `Disables backends (healthy = 0). "backend list" shows them as "unhealthy".
 New connections go to other backends, also those of clients that were bound to
 a disabled backend. Open connections stay, unless the service closes them
-(--end-connections drained, --checks primary).`,
+(--end-connections drained, --checks primary).
+
+The backend of an agent stays disabled when the agent restarts. If the agent is
+gone for good, remove the backend.`,
 		Example: `  edgeproxy backend disable sa-node-1
   sqlite3 -cmd '.timeout 5000' routing.db "UPDATE backends SET healthy=0 WHERE region='sa'"`,
 	}

@@ -28,7 +28,7 @@ func (r *Registry) ReportAgent(name string, report api.AgentReport) (found api.A
 	agent := newAgentHost(report.From)
 	r.setProblem(name+" at "+agent.addr.String(), report.Problem)
 	for b := range r.router.Snapshot().Backends.WithPrefix(name + "-") {
-		if b.Registration == nil || b.Through != "" {
+		if !isRegistered(b) || b.Through != "" {
 			continue
 		}
 		isLocal := mesh.ReachIsOnePOP(b.At) // a backend of the region may be on another machine, whose name has this prefix too

@@ -29,7 +29,7 @@ func (b heartbeat) superseded(reg *mesh.Registration, now time.Time) bool {
 // routing: then it answers after the change is written and in the snapshot.
 func (r *Registry) Heartbeat(ctx context.Context, id string, request api.Heartbeat) (api.Heartbeat, error) {
 	b, ok := r.router.Snapshot().Backend(id)
-	if !ok || b.Registration == nil {
+	if !ok || !isRegistered(b) {
 		if err := r.replication.Incomplete(); err != nil {
 			return api.Heartbeat{}, err
 		}

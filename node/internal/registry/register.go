@@ -229,7 +229,7 @@ func sharesAddr(snap *mesh.Snapshot, b mesh.Backend) bool {
 }
 
 // Unregister deletes a registered backend if it has the address at, or any address if at is the zero
-// value. It returns api.ErrNotFound or api.ErrConflict otherwise.
+// value. It returns api.ErrNotFound or api.ErrConflict otherwise. A disabled backend stays, and fails until it expires.
 func Unregister(tx *sqlite.Tx, id string, at netip.AddrPort) error {
 	row, exists, err := tx.Get(sqlite.Backends, id)
 	if err != nil {
@@ -244,10 +244,28 @@ func Unregister(tx *sqlite.Tx, id string, at netip.AddrPort) error {
 	case !registered:
 		return fmt.Errorf("%w: backend %s is static (added by an operator), so an agent cannot unregister it", api.ErrConflict, id)
 	}
-	if b, err := mesh.ParseBackend(row); at.IsValid() && (err != nil || b.Addr != netip.AddrPortFrom(at.Addr().Unmap(), at.Port())) { // IPv4-mapped addresses are stored as IPv4
+	b, invalid := mesh.ParseBackend(row)
+	isAtAddr := invalid == nil && b.Addr == netip.AddrPortFrom(at.Addr().Unmap(), at.Port()) // IPv4-mapped addresses are stored as IPv4
+	if at.IsValid() && !isAtAddr {
 		return fmt.Errorf("%w: backend %s is registered at another address, %s", api.ErrConflict, id, b.Addr)
 	}
+	if invalid == nil && outlastsItsAgent(&b) {
+		return tx.Put(sqlite.Registrations, id, map[string]any{"failing": unregistered})
+	}
 	return deleteBackend(tx, id)
+}
+
+// unregistered is the failure of a disabled backend whose agent has ended. It keeps clients from the old address if
+// an operator enables the backend before it has expired.
+const unregistered = "it has unregistered the backend"
+
+// outlastsItsAgent reports whether an operator has disabled a backend. Its row must then stay, or the next
+// registration would enable it.
+func outlastsItsAgent(b *mesh.Backend) bool { return !b.Healthy && !b.Deleted }
+
+// isRegistered reports whether an agent has registered a backend, and has not unregistered it.
+func isRegistered(b *mesh.Backend) bool {
+	return b.Registration != nil && b.Registration.Row().Failing != unregistered
 }
 
 // deleteBackend deletes the rows of a backend. If the default listener serves its app, it does so again when a backend returns.
