@@ -106,6 +106,7 @@ type Manager struct {
 	tasks      taskSet
 	account    account
 	lookup     func(ctx context.Context, names []string) string // lookupNames; tests replace it
+	isPublic   func(ctx context.Context, name string) bool      // hasPublicAddress; tests replace it
 	sleep      func(context.Context, time.Duration) bool        // loops.Sleep, while proofs propagate; tests replace it
 
 	checkTimeout time.Duration // defaultCheckTimeout; tests shorten it
@@ -122,7 +123,7 @@ func New(cfg Config, m Mesh, own Identity, store *certstore.Store, log zerolog.L
 	cfg.DNS = cmp.Or(cfg.DNS, &dnsprovider.Provider{})
 	a := &Manager{cfg: cfg, mesh: m, own: own, log: log, held: &held{self: cfg.Node, own: own, store: store, log: log}, lookup: lookupNames,
 		sleep: loops.Sleep, watches: map[string]*watch{}, invalidPublicKeys: map[string]bool{}, deletedCopies: map[string]bool{}}
-	a.tasks.running, a.checkTimeout = map[string]bool{}, defaultCheckTimeout
+	a.tasks.running, a.checkTimeout, a.isPublic = map[string]bool{}, defaultCheckTimeout, hasPublicAddress
 	a.answers.Store(&answers{})
 	return a
 }

@@ -55,11 +55,13 @@ type memory struct {
 	keys  map[string]ed25519.PublicKey
 	certs map[string]mesh.Cert
 	seals map[mesh.CertKey]string
-	names []string // of the only service
+	names []string // of the service web
 	dns   string   // the answer for all names
 	http  bool     // the POPs listen at port 80
 
 	withDNS []string // the POPs that have a DNS provider
+	public  []string // the names that have a public address
+	preview []string // the names of a second service
 }
 
 func (m *memory) Now() time.Time { return m.now }
@@ -70,6 +72,9 @@ func (m *memory) Picture() (Picture, bool) {
 	s := &mesh.Snapshot{CertKeys: maps.Clone(m.seals), Certs: slices.Collect(maps.Values(m.certs))}
 	if len(m.names) > 0 {
 		s.Services = []mesh.Service{{App: "web", Mode: mesh.TLSTerminate, Cert: mesh.SourceACME, SNI: m.names, Listen: []string{":443"}}}
+	}
+	if len(m.preview) > 0 {
+		s.Services = append(s.Services, mesh.Service{App: "x", Mode: mesh.TLSTerminate, Cert: mesh.SourceACME, SNI: m.preview, Listen: []string{":443"}})
 	}
 	mixed := slices.ContainsFunc(m.alive, func(pop string) bool { return m.pops[pop].cfg.Directory != m.pops[m.alive[0]].cfg.Directory })
 	return Picture{Snapshot: s, Keys: m.keys, Alive: m.alive, WithDNS: m.withDNS, Away: m.away, HTTP: m.http, MixedDirectories: mixed}, true
@@ -128,6 +133,7 @@ func (m *memory) restart(name string) {
 	old := m.pops[name]
 	m.pops[name] = New(old.cfg, m, old.own, certstore.New(zerolog.Nop()), zerolog.Nop())
 	m.pops[name].lookup = func(context.Context, []string) string { return m.dns }
+	m.pops[name].isPublic = func(_ context.Context, host string) bool { return slices.Contains(m.public, host) }
 }
 
 // after lets time pass, and then each living POP do all that is due.

@@ -56,7 +56,7 @@ func (h *held) load(snap *mesh.Snapshot, now time.Time) *heldState {
 	if h.state.snapshot == snap && now.Before(h.state.until) {
 		return h.state
 	}
-	next := &heldState{snapshot: snap, until: now.Add(time.Hour), needed: neededCerts(snap), chains: map[string]heldCert{}}
+	next := &heldState{snapshot: snap, until: now.Add(time.Hour), needed: shareWildcards(neededCerts(snap), snap, now), chains: map[string]heldCert{}}
 	var ordered []certstore.Ordered
 	for _, row := range snap.Certs {
 		for _, chain := range []string{row.Chain, row.Orders.Previous} {
@@ -120,6 +120,12 @@ func (h *held) open(chain string, snap *mesh.Snapshot) (c heldCert, err error) {
 // needs reports whether a service has exactly the names of a row.
 func (s *heldState) needs(row mesh.Cert) bool {
 	return slices.ContainsFunc(s.needed, func(w neededCert) bool { return slices.Equal(w.names, row.Names) })
+}
+
+// covers reports whether a row is that of a service which a wildcard serves.
+func (s *heldState) covers(row mesh.Cert) bool {
+	isOfRow := func(c neededCert) bool { return slices.Equal(c.names, row.Names) }
+	return slices.ContainsFunc(s.needed, func(w neededCert) bool { return slices.ContainsFunc(w.covered, isOfRow) })
 }
 
 // newHeldCert joins a chain and its private key.

@@ -5,6 +5,7 @@ import (
 	"net"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 )
@@ -14,6 +15,8 @@ type neededCert struct {
 	names     []string // of the service, sorted and without "*"; they identify the row
 	apps      []string
 	onPort443 bool // the service listens at port 443, so the authority's TLS check reaches it
+
+	covered []neededCert // of other services, which are not ordered because this wildcard serves them
 }
 
 // neededCerts returns the certificates that services need, each one once.
@@ -38,6 +41,38 @@ func neededCerts(snap *mesh.Snapshot) (list []neededCert) {
 		})
 	}
 	return list
+}
+
+// shareWildcards leaves out the certificates whose names a working wildcard of another service has. Their apps become
+// apps of the wildcard. A wildcard works while it is valid and its last order has not failed.
+func shareWildcards(all []neededCert, snap *mesh.Snapshot, now time.Time) []neededCert {
+	var wildcards, others []neededCert
+	for _, c := range all {
+		if slices.ContainsFunc(c.names, isWildcard) {
+			wildcards = append(wildcards, c)
+		} else {
+			others = append(others, c)
+		}
+	}
+	rows := Picture{Snapshot: snap}
+	for i := range wildcards {
+		w := &wildcards[i]
+		row := rows.cert(w.names)
+		leaf, err := parseLeaf(row.Chain)
+		if err != nil || row.Problem != "" || !now.Before(leaf.NotAfter) {
+			continue
+		}
+		isCovered := func(c neededCert) bool { return len(missingNames(leaf, c.names)) == 0 }
+		for _, c := range others {
+			if isCovered(c) {
+				w.covered, w.apps = append(w.covered, c), append(w.apps, c.apps...)
+			}
+		}
+		others = slices.DeleteFunc(others, isCovered)
+	}
+	needed := slices.Concat(wildcards, others)
+	slices.SortFunc(needed, func(a, b neededCert) int { return strings.Compare(a.apps[0], b.apps[0]) })
+	return needed
 }
 
 func isWildcard(name string) bool { return strings.HasPrefix(name, "*.") }

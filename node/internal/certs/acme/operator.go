@@ -23,7 +23,7 @@ var ErrNotReplaced = errors.New("no newer certificate has replaced the previous 
 // Status describes the certificate that a service needs, and its orders.
 type Status struct {
 	Names   []string          // of the service
-	Apps    []string          // whose services have these names
+	Apps    []string          // whose services have these names, or only names that this wildcard has
 	Leaf    *x509.Certificate // nil if there is none yet
 	Missing []string          // those of Names that Leaf lacks
 	Revoked bool
@@ -161,7 +161,7 @@ func (m *Manager) Revoke(ctx context.Context, r Revocation) (revoked []*x509.Cer
 		return nil, err
 	}
 	names := []string{r.Name}
-	for _, needed := range state.needed {
+	for _, needed := range neededCerts(p.Snapshot) { // a service that a wildcard serves may still have a certificate of its own
 		if slices.Contains(needed.apps, r.Name) {
 			names = append(names, needed.names...)
 		}

@@ -167,11 +167,16 @@ func issuer(c mesh.Cert, key string) string {
 }
 
 // obsoleteCert returns a row that no service needs and that this POP has to delete. A certificate is kept
-// until it expires, because it may serve some names, and an operator may change a service back.
+// until it expires, because it may serve some names, and an operator may change a service back. The row of a service that
+// a wildcard serves stays too, because it has the pause after a failed order, which may be needed again.
 func (p *Picture) obsoleteCert(self string, state *heldState, now time.Time) (row mesh.Cert, found bool) {
 	for _, c := range p.Snapshot.Certs {
 		leaf := state.chains[c.Chain].leaf
-		if !state.needs(c) && (leaf == nil || now.After(leaf.NotAfter)) && p.isResponsible(self, c) && (c.POP == self || !p.isRunning(c, now)) {
+		if isValid := leaf != nil && !now.After(leaf.NotAfter); isValid || state.needs(c) || state.covers(c) {
+			continue
+		}
+		runsElsewhere := c.POP != self && p.isRunning(c, now)
+		if p.isResponsible(self, c) && !runsElsewhere {
 			return c, true
 		}
 	}

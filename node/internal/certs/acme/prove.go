@@ -4,11 +4,14 @@ import (
 	"context"
 	"crypto/x509"
 	"errors"
+	"net"
 	"net/http"
+	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/internal/loops"
+	"github.com/edgeproxy/edgeproxy/internal/netx"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/mholt/acmez/v3/acme"
 	"github.com/rs/zerolog"
@@ -34,7 +37,9 @@ var errCheckTimeout = errors.New(checkTimeoutText + remedies["connection"])
 var errNothingNew = errors.New("no new certificate is ordered: the certificate authority could not validate any host name that needs one")
 
 // setMethods decides by which types of challenges each name can be proved. Only DNS can prove a wildcard. Other
-// names of such a service try DNS first, because they may not lead to the POPs yet. So do the DNS provider's names.
+// names of such a service try DNS first, because they may not lead to the POPs yet. So do the DNS provider's names,
+// unless they have a public address: a TXT record below a name makes that name exist, so a wildcard record would no
+// longer give it an address (RFC 4592).
 // A first certificate tries port 443 before port 80: an operator waits for it, and a check of a port that a firewall drops takes long.
 func (x *order) setMethods(ctx context.Context) {
 	p, _ := x.mesh.Picture()
@@ -55,15 +60,30 @@ func (x *order) setMethods(ctx context.Context) {
 	if x.current.leaf == nil {
 		slices.Reverse(methods[byPort:])
 	}
+	lookupCtx, cancel := context.WithTimeout(ctx, upkeepTimeout)
+	defer cancel()
+	byDNS, hasWildcard := []string{acme.ChallengeTypeDNS01}, byPort > 0
 	for _, name := range x.needed.names {
-		if x.methods[name] = methods; isWildcard(name) {
-			x.methods[name] = methods[:1]
-		} else if x.cfg.DNS.Proves(name) {
-			x.methods[name] = append([]string{acme.ChallengeTypeDNS01}, methods[byPort:]...)
-		} else if len(methods) == 0 {
+		switch {
+		case isWildcard(name):
+			x.methods[name] = byDNS
+		case !x.cfg.DNS.Proves(name):
+			x.methods[name] = methods
+		case !hasWildcard && x.isPublic(lookupCtx, name):
+			x.methods[name] = slices.Concat(methods, byDNS)
+		default:
+			x.methods[name] = slices.Concat(byDNS, methods[byPort:])
+		}
+		if len(x.methods[name]) == 0 {
 			x.failed[name] = errNoMethod
 		}
 	}
+}
+
+// hasPublicAddress reports whether a name resolves to an address that the authority may reach.
+func hasPublicAddress(ctx context.Context, name string) bool {
+	addrs, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", name) // an error counts as no record
+	return slices.ContainsFunc(addrs, func(a netip.Addr) bool { return !netx.IsPrivate(a.Unmap()) })
 }
 
 // names returns the names for the next request: those that have not failed by all methods.

@@ -216,3 +216,48 @@ func TestCorrectedTokenIsTriedSoonAfterTheRestart(t *testing.T) {
 	m.after(firstRetry)
 	m.mustServe(www)
 }
+
+func TestPublicNameIsProvedWithoutATXTRecord(t *testing.T) {
+	t.Parallel()
+	for _, public := range [][]string{nil, {www}} {
+		m, _, z := providerMesh(t, www)
+		m.public, m.alive = public, m.withDNS
+		m.after(0)
+		m.mustServe(www)
+		if wroteRecords := z.calls > 0; wroteRecords != (public == nil) {
+			t.Errorf("public names %v: %d calls to the provider", public, z.calls)
+		}
+	}
+}
+
+func TestServiceSharesAWildcardWhileThatWorks(t *testing.T) {
+	t.Parallel()
+	for name, end := range map[string]func(*memory, *pebble){
+		"its service goes":        func(m *memory, _ *pebble) { m.names = nil },
+		"a name is outside of it": func(m *memory, _ *pebble) { m.preview = []string{"a.b.example.com", www} },
+		"its renewal fails": func(m *memory, authority *pebble) {
+			authority.block(m.t, wildcard)
+			if err := m.pops["a"].Renew(m.t.Context(), "web"); err != nil {
+				m.t.Fatal(err)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m, authority, _ := providerMesh(t, wildcard)
+			m.after(0)
+			m.preview = []string{www}
+			m.after(time.Second)
+			authority.wantIssued(t, 1)
+			if all := m.pops["a"].List("x"); len(all) != 1 || !slices.Equal(all[0].Names, m.names) {
+				t.Fatalf("the certificates of the second service: %+v", all)
+			}
+			end(m, authority)
+			for range 3 {
+				m.after(turnTime)
+			}
+			if all := m.pops["a"].List("x"); len(all) != 1 || all[0].Leaf == nil || !slices.Equal(all[0].Names, m.preview) {
+				t.Errorf("the certificates of the second service: %+v", all)
+			}
+		})
+	}
+}
