@@ -203,10 +203,17 @@ func (s *setupCommand) start(ctx context.Context, m *setup.Machine, service bool
 			return err
 		}
 		text = fmt.Sprintf("%s serves clients, now and after each boot.\n", m.Config.NodeID)
+		if s.answers.BehindNAT {
+			text = fmt.Sprintf("%s runs, now and after each boot.\n", m.Config.NodeID)
+		}
 	} else if s.file == setup.DefaultFile && setup.CheckService(ctx) == nil {
 		text += "Start the POP: sudo systemctl enable --now edgeproxy\n"
 	} else {
 		text += fmt.Sprintf("Start the POP: edgeproxy serve --config %s\n", shellescape.Quote(s.file))
+	}
+	if s.answers.BehindNAT {
+		text += "\nClients reach this machine's backends only through other POPs. Like each POP,\n" +
+			"it gets every key of the mesh, also those of the certificates, so protect it.\n"
 	}
 	if s.forSite {
 		return s.cli.print(text)

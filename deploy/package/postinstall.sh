@@ -42,22 +42,31 @@ hand_over() {
 	echo "edgeproxy: A POP with strict_limits never hands over. Restart it: systemctl restart edgeproxy"
 }
 
-# running_agents prints the units of the agents that run.
-running_agents() {
-	systemctl list-units --state=active --plain --no-legend --full edgeproxy-docker.service 'edgeproxy-agent@*.service' | cut -d ' ' -f 1
+# running_units PATTERN... prints the units that run and match a pattern.
+running_units() {
+	systemctl list-units --state=active --plain --no-legend --full "$@" | cut -d ' ' -f 1
 }
 
-# restart_agents starts the new version of each agent that runs, and fails if none does. SIGHUP ends
-# the old one before it can unregister its backends, so they keep their clients.
+# restart_agents starts the new version of each unit in $agents. SIGHUP ends the old one before it can
+# unregister its backends, so they keep their clients.
 restart_agents() {
-	agents=$(running_agents)
 	for agent in $agents; do
 		systemctl kill --signal=HUP --kill-who=main "$agent"
 		if systemctl restart "$agent"; then
 			echo "edgeproxy: $agent has restarted. Its backends keep their clients."
 		fi
 	done
-	[ -n "$agents" ]
+}
+
+# name_other_agents names the agents in the operator's own units, such as edgeproxy-agent.service.
+# A restart may not upgrade them, because such a unit can run another copy of the program.
+name_other_agents() {
+	for unit in $(running_units 'edgeproxy-*.service' | grep -vxF "$agents"); do
+		if systemctl show --property=ExecStart --value "$unit" | grep -q ' agent '; then
+			echo "edgeproxy: $unit is not a unit of the package, and still runs its OLD agent. Let it run /usr/bin/edgeproxy, and then:"
+			echo "edgeproxy:   systemctl kill --signal=HUP --kill-who=main $unit && systemctl restart $unit"
+		fi
+	done
 }
 
 getent group edgeproxy >/dev/null || groupadd --system edgeproxy
@@ -82,14 +91,17 @@ if [ -d /run/systemd/system ]; then
 	# modules-load.d acts only at boot. If this fails, as in a container, "edgeproxy status" gives advice.
 	modprobe tcp_bbr 2>/dev/null || true
 	systemctl daemon-reload
+	# Agents come before their POP, because a new agent works with an old POP.
+	agents=$(running_units edgeproxy-docker.service 'edgeproxy-agent@*.service')
+	restart_agents
+	name_other_agents
 	if systemctl --quiet is-active edgeproxy; then
 		if [ ! -e "$own_unit" ]; then
 			hand_over
 		fi
-		restart_agents || true
 		exit 0
 	fi
-	if restart_agents && ! grep -q '^cluster_key' "$config"; then
+	if [ -n "$agents" ] && ! grep -q '^cluster_key' "$config"; then
 		exit 0 # this machine needs no POP
 	fi
 fi

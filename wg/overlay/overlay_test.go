@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/wg"
+	"github.com/edgeproxy/edgeproxy/wg/device"
 )
 
 // TestOverlayKeyFile: the file is created once, with mode 0600 and in the format of wg(8).
@@ -200,5 +201,14 @@ func TestOwnKeyHolds(t *testing.T) {
 		if len(r.POPs) != 1 || r.POPs[0].Name != "b" || len(problems) != 1 || problems[0].Name != "a" {
 			t.Errorf("after %v: %v, %v", before, r.POPs, problems)
 		}
+	}
+}
+
+func TestOnlyAnOpenAPIInNetstackModeGetsTheHintForAgents(t *testing.T) {
+	if hint := agentHint(device.Netstack, ":8180"); !strings.Contains(hint, "CAP_NET_ADMIN") {
+		t.Errorf("the hint is %q", hint)
+	}
+	if hint := agentHint(device.Netstack, "127.0.0.1:8180") + agentHint(device.Kernel, ":8180"); hint != "" {
+		t.Errorf("a needless hint: %q", hint)
 	}
 }

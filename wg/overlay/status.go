@@ -7,7 +7,9 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/netx"
 	"github.com/edgeproxy/edgeproxy/wg"
+	"github.com/edgeproxy/edgeproxy/wg/device"
 )
 
 // Status returns the state of the overlay, for the API.
@@ -99,7 +101,15 @@ func (o *Overlay) Summary(now time.Time) string {
 	if n := len(v.Problems); n > 0 {
 		text += fmt.Sprintf("; %d problems, see \"edgeproxy wg status\"", n)
 	}
-	return text
+	return text + agentHint(device.Mode(v.Mode), o.cfg.APIAddr)
+}
+
+// agentHint returns the end of the summary if the API is open to other machines, but not through the overlay.
+func agentHint(mode device.Mode, apiAddr string) string {
+	if mode != device.Netstack || netx.IsLoopback(apiAddr) {
+		return ""
+	}
+	return "; in this mode, agents cannot reach the API at the POP's overlay address: for that, give the POP CAP_NET_ADMIN and wg: auto"
 }
 
 func texts[T fmt.Stringer](list []T) []string {
