@@ -32,7 +32,7 @@ func TestWebPage(t *testing.T) {
 	page := harness.OpenBrowser(t, "http://"+p.API+"/", 1200, false)
 	waitForText(page, "problems", "All 3 backends of 3 apps are up")
 	waitForText(page, "pops", " ms")
-	page.WaitFor(`byID('problems').nextElementSibling.querySelector('svg, table').id`, "map")
+	page.WaitFor(`byID('problems').nextElementSibling.id`, "web") // the sites come first, also in a mesh
 	page.Eval(`document.querySelectorAll('details').forEach(d => d.open = true)`)
 	waitForText(page, "apps", script, "<b>x</b>")
 	if got := page.Eval(`document.title + document.images.length`); got != "edgeproxy0" {
@@ -43,10 +43,7 @@ func TestWebPage(t *testing.T) {
 	dying.Close()
 	waitForText(page, "problems", "web: no backend can serve: b")
 	waitForText(page, "changes", "backend b is down")
-	const group = `last.status.warnings = ['effect', 'cause'].map(text => ({ text, group: 'web' })); showProblems(); byID('problems').textContent`
-	if got := page.Eval(group); !strings.HasPrefix(got, "1 problemeffect; cause") {
-		t.Errorf("a group of warnings: %q", got)
-	}
+	testWarningsOfPage(t, page)
 
 	const change = `describeChange({ rows: 2, cells: [{ table: 'backends', key: 'b', column: 'app', old: '', new: 'web' }] })`
 	if got := page.Eval(change); got != `backends b: app "" → web; and 1 more row` {
@@ -79,6 +76,29 @@ func TestWebPage(t *testing.T) {
 	page.SaveScreenshot("hangs")
 	p.Signal(t, syscall.SIGCONT)
 	waitForText(page, "problems", "web: no backend can serve: b")
+}
+
+// testWarningsOfPage lets the page draw made-up warnings: a silent POP with six effects, and a group about one app.
+func testWarningsOfPage(t *testing.T, page *harness.Browser) {
+	const draw = `last.status.advice = []; last.status.warnings = [
+		...[1, 2, 3, 4, 5, 6].map(n => ({ text: 'effect ' + n, severity: 'outage', group: 'app' + n, cause: 'eu', help: 'backends-down', command: 'list\nfind' })),
+		...['<b>fails</b>', 'is down'].map(text => ({ text, severity: 'risk', group: 'web', help: '"><i>', command: '<u>' })),
+		{ text: 'eu is silent', severity: 'risk', cause: 'eu', help: 'pop-does-not-answer' }
+	]; showProblems(); `
+	const texts = `.map(e => e.textContent).join('|')`
+	for expression, want := range map[string]string{
+		`[...byID('problems').querySelectorAll('p, .warnings > li > div')]` + texts: "2 warnings|outage eu is silent|risk <b>fails</b>",
+		`[...byID('problems').querySelectorAll('.texts li')]` + texts:               "effect 1|effect 2|effect 3|effect 4|Show 2 more effects|is down",
+		`[...byID('problems').querySelectorAll('code')]` + texts:                    "list|find|<u>",
+		`[...byID('problems').querySelectorAll('a')].map(a => a.hash).join('')`:     "#pop-does-not-answer#backends-down#%22%3E%3Ci%3E",
+		`String(byID('problems').querySelectorAll('b, i, u').length)`:               "0",
+
+		`byID('problems').querySelector('button').click(); window.n = byID('problems').querySelectorAll('.texts bdi').length; toggleAllWarnings(); String(n)`: "7",
+	} {
+		if got := page.Eval(draw + expression); got != want {
+			t.Errorf("%s is %q, want %q", expression, got, want)
+		}
+	}
 }
 
 // TestWebPageFollowsFast: the page shows that a backend is down within two seconds after the POP knows.
@@ -114,7 +134,6 @@ func TestWebPageWithToken(t *testing.T) {
 	page.PressKey("Enter", 13)
 	says("The only backend is up")
 	says("The history needs an admin token")
-	page.WaitFor(`byID('problems').nextElementSibling.id`, "web") // a single POP begins with its sites
 }
 
 // TestWebPageOfServices: the page shows services, traffic, the history and the map, and unfolds the apps with a problem.

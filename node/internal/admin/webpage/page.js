@@ -65,60 +65,13 @@ function setChildren (target, next) {
   if (target.contains(focused)) focused.focus({ preventScroll: true })
 }
 
-const inMaintenance = () => last.services.filter(s => s.maintenance).map(s => s.app)
-
-function headline (warnings, backends) {
-  if (warnings.length) return plural(warnings.length, 'problem')
-  const unserved = (last.status.advice || []).filter(w => w.help === 'pages-not-served' && !w.pathless_text).map(w => w.app)
-  if (unserved.length) return `No request has succeeded yet: ${some(unserved)}.`
-  if (inMaintenance().length) return `In maintenance: ${some(inMaintenance())}.`
-  const up = backends.filter(isUp).length
-  const apps = new Set(backends.map(b => b.app)).size
-  if (!backends.length) return 'No backends yet. “edgeproxy backend add” adds one.'
-  const asleep = backends.filter(sleeps).length
-  const rest = asleep ? `, and ${count(asleep)} asleep` : ''
-  if (up < backends.length) return `${count(up)} of ${plural(backends.length, 'backend')} ${up === 1 ? 'is' : 'are'} up${rest}.`
-  return up === 1 ? 'The only backend is up.' : `All ${up} backends of ${plural(apps, 'app')} are up.`
-}
-
-// groupedWarnings returns the warnings of the status, with one for each group.
-function groupedWarnings () {
-  const all = last.status.warnings || []
-  const join = (group, key, separator) => [...new Set(group.flatMap(w => w[key]?.split('\n') ?? []))].join(separator)
-  return all.map(w => w.group ? all.filter(o => o.group === w.group) : [w]).filter((group, i) => group[0] === all[i])
-    .map(group => ({ ...group[0], text: join(group, 'text', '; '), command: join(group, 'command', '\n'), help: join(group, 'help', ', #') }))
-}
-
-// showProblems replaces the list only if it says something else: a screen reader reads what is new.
-function showProblems () {
-  const box = byID('problems')
-  const warnings = groupedWarnings()
-  const all = warnings.concat(last.status.advice || [])
-  const text = JSON.stringify([headline(warnings, last.load.backends), all.map(w => [w.text, w.command, w.help, w.severity])])
-  if (box.dataset.text !== text) {
-    box.dataset.text = text
-    box.classList.toggle('wrong', warnings.length + inMaintenance().length > 0)
-    box.replaceChildren(element('p', {}, headline(warnings, last.load.backends)), element('ul', {}, ...all.map(w => element('li', {},
-      w.text, element('span', { class: 'faint' }), w.command ? element('span', {}, ' — ', element('code', {}, w.command)) : null, ' ', requestsButton(w),
-      w.help ? element('small', {}, `See docs/troubleshooting.md#${w.help} (${w.severity})`) : null))))
-  }
-  box.querySelectorAll('li > .faint').forEach((e, i) => { e.textContent = all[i].since ? ', for ' + age(all[i].since) : '' })
-}
-
 // path shows the round trip to a POP, and the third POP if the direct path is down.
 function path ({ rtt_ms: ms, via }) {
   const roundTrip = ms ? Math.ceil(ms) + ' ms' : ''
   return via ? state(`${roundTrip} via ${via}`, false) : roundTrip
 }
 
-// placePOPs puts the map first if there is a mesh to show. The page of a single POP begins with its sites.
-function placePOPs () {
-  const before = byID(last.pops.length > 1 ? 'problems' : 'past')
-  if (before.nextElementSibling !== byID('mesh')) before.after(byID('mesh'))
-}
-
 function showPOPs () {
-  placePOPs()
   const more = table(byID('pops'), [
     { name: 'POP', cell: p => p.node },
     { name: 'Region', cell: p => p.region },

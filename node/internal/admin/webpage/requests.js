@@ -64,12 +64,11 @@ function listRequests (parameters, title) {
   refreshRequests()
 }
 
-// requestsButton returns a button for a warning that has the command "edgeproxy requests", or null.
-function requestsButton (warning) {
-  const command = (warning.command || '').split('\n').find(c => c.startsWith('edgeproxy requests '))
-  if (!command) return null
+// requestsButton returns a button if the only command of a warning is "edgeproxy requests", and otherwise null.
+function requestsButton ({ command, subject }) {
+  if (!command.startsWith('edgeproxy requests ')) return null
   const flags = [...command.matchAll(/ --(\w+)(?: '([^']*)'| (?!--)(\S+))?/g)].map(([, flag, quoted, plain]) => [flag, quoted ?? plain ?? 'true'])
-  return button('Show these requests', () => listRequests(Object.fromEntries(flags), 'Requests of the warning about ' + warning.subject))
+  return button('Show these requests', () => listRequests(Object.fromEntries(flags), 'Requests of the warning about ' + subject))
 }
 
 function story (r) {
