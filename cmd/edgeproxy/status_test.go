@@ -46,3 +46,14 @@ func TestHeadlineCountsFullBackendsAsUp(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestSilentPOPComesBeforeItsEffectsAndRanksAsTheWorstOfThem(t *testing.T) {
+	all := []api.Warning{
+		{Text: "blog", Group: "blog", Cause: "eu"}, {Text: "shop fails", Group: "shop"}, {Text: "clock"},
+		{Text: "POP eu", Help: "pop-does-not-answer", Cause: "eu"}, {Text: "shop-1", Group: "shop", Cause: "eu"},
+	}
+	const want = "3 warnings:\n  POP eu\n    blog\n    shop-1\n    see troubleshooting.md#pop-does-not-answer\n  shop fails\n  clock\n\n"
+	if text := summary(api.Status{Started: time.Now(), Warnings: all}); text != want {
+		t.Error(text)
+	}
+}

@@ -18,6 +18,8 @@ type App struct {
 	Answers bool      // one of these has answered its HTTP check, with a wrong status
 	Since   time.Time // when the first of these went down by health checks; zero if none did
 	First   string    // the id of that backend
+
+	DownBehind []string // the Backend.Through of each backend in Down
 }
 
 // Apps returns the state of the apps that may have a backend that is down. The others have none.
@@ -71,6 +73,7 @@ func (m *Monitor) App(name string, now time.Time) (a App) {
 				cause = "the sleeping backend " + twin.ID + " has the same address, so remove this one"
 			}
 			a.Down = append(a.Down, fmt.Sprintf("%s (%s)", b.ID, cause))
+			a.DownBehind = append(a.DownBehind, b.Through)
 		}
 	}
 	return a

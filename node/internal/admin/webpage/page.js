@@ -81,11 +81,13 @@ function headline (warnings, backends) {
   return up === 1 ? 'The only backend is up.' : `All ${up} backends of ${plural(apps, 'app')} are up.`
 }
 
-// groupedWarnings returns the warnings of the status, with one for each group.
+// groupedWarnings returns the warnings of the status, with one for each group. A silent POP comes before its effects.
 function groupedWarnings () {
   const all = last.status.warnings || []
   const join = (group, key, separator) => [...new Set(group.flatMap(w => w[key]?.split('\n') ?? []))].join(separator)
-  return all.map(w => w.group ? all.filter(o => o.group === w.group) : [w]).filter((group, i) => group[0] === all[i])
+  const isCause = w => w.help === 'pop-does-not-answer'
+  return [...Map.groupBy(all, w => w.cause ? 'POP ' + w.cause : w.group || w).values()]
+    .map(group => group.toSorted((a, b) => isCause(b) - isCause(a)))
     .map(group => ({ ...group[0], text: join(group, 'text', '; '), command: join(group, 'command', '\n'), help: join(group, 'help', ', #') }))
 }
 

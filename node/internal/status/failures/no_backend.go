@@ -41,6 +41,11 @@ func (f Failure) Cause() string {
 	return cmp.Or(detailCauses[f.Detail], outcome.Cause(f.Reason))
 }
 
+// ReachesNoBackend reports whether the clients find no backend, or cannot connect to one.
+func (f Failure) ReachesNoBackend() bool {
+	return f.Reason == outcome.NoBackend.String() || f.Reason == outcome.ConnectFailed.String()
+}
+
 // IsOfCalls reports whether gRPC calls fail with a server error. Their HTTP status is 200.
 func (f Failure) IsOfCalls() bool { return f.Reason == outcome.ServerError.String() && f.Detail != "" }
 

@@ -64,7 +64,7 @@ func limit(all []api.Warning) []api.Warning {
 			w.Text = fmt.Sprintf("%s (%s: run edgeproxy status on that POP)", clip(w.Text, maxText-maxName), human.More(more, "warnings"))
 		}
 		w.Text, w.Help, w.App, w.Subject, w.POP = clip(w.Text, maxText), clip(w.Help, maxName), clip(w.App, maxName), clip(w.Subject, maxName), ""
-		w.PathlessText, w.Extent, w.Group = clip(w.PathlessText, maxText), clip(w.Extent, maxName), ""
+		w.PathlessText, w.Extent, w.Group, w.Cause = clip(w.PathlessText, maxText), clip(w.Extent, maxName), "", ""
 	}
 	return all
 }

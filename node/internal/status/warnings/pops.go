@@ -88,18 +88,30 @@ func notReady(states ...steering.State) func(*view) []api.Warning {
 	}
 }
 
-func silentPOPs(v *view) (all []api.Warning) {
+// findSilent returns the POPs that do not answer, and that the mesh waits for.
+func findSilent(v *view) (all []poplist.POP) {
 	for _, p := range slices.Concat(v.pops.Peers, v.pops.Absent) {
-		if slices.Contains(v.pops.Dispensable, p.Name) {
-			all = append(all, api.Warning{Severity: advice, Subject: p.Name,
-				Text: fmt.Sprintf("the ephemeral POP %s does not answer; the mesh will soon stop waiting for it", p.Name)})
+		if !p.Failed || slices.Contains(v.pops.Dispensable, p.Name) {
 			continue
 		}
 		// A POP behind NAT can serve before the membership has found it again.
-		if heard, _ := v.Health.LastHeard(p.Name); p.Failed && !(p.BehindNAT && v.now.Sub(heard) < lastReportAge) {
-			all = append(all, api.Warning{Severity: silenceSeverity(v, p), Subject: p.Name, Since: heard.UTC(),
-				Text: fmt.Sprintf("POP %s does not answer; check its machine and its network", p.Name)})
+		heard, _ := v.Health.LastHeard(p.Name)
+		if isBack := p.BehindNAT && v.now.Sub(heard) < lastReportAge; !isBack {
+			all = append(all, p)
 		}
+	}
+	return all
+}
+
+func silentPOPs(v *view) (all []api.Warning) {
+	for _, name := range v.pops.Dispensable {
+		all = append(all, api.Warning{Severity: advice, Subject: name,
+			Text: fmt.Sprintf("the ephemeral POP %s does not answer; the mesh will soon stop waiting for it", name)})
+	}
+	for _, p := range v.silent {
+		heard, _ := v.Health.LastHeard(p.Name)
+		all = append(all, api.Warning{Severity: silenceSeverity(v, p), Subject: p.Name, Since: heard.UTC(),
+			Text: fmt.Sprintf("POP %s does not answer; check its machine and its network", p.Name)})
 	}
 	return all
 }

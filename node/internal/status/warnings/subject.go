@@ -23,8 +23,7 @@ func Subject(w api.Warning, snap *mesh.Snapshot) string {
 // appSubject keeps apart what can last for weeks while clients are served: a fallback, a canary for testers, and a risk
 // of another kind. It would otherwise hide a new warning about the app.
 func appSubject(w api.Warning, snap *mesh.Snapshot) string {
-	k := kindIndex(w)
-	if isAboutServing := k >= 0 && (kinds[k].grouped || kinds[k].aboutBackends); !isAboutServing && w.Severity != outage {
+	if !isAboutServing(w) && w.Severity != outage {
 		return w.App + " (" + w.Help + ")"
 	}
 	s := snap.Service(snap.NamedBy[w.App])

@@ -134,6 +134,7 @@ func (t *Tracker) publish(v *view) []api.Warning {
 	}
 	slices.SortFunc(all, worstFirst)
 	setGroups(all, v.snap)
+	setCauses(all, v)
 	omitContainedUndos(all)
 	for i, w := range all {
 		all[i].Senders = strings.Join(dispatch.Senders(v.snap, w.App), ",")
@@ -147,7 +148,7 @@ func (t *Tracker) publish(v *view) []api.Warning {
 func setGroups(all []api.Warning, snap *mesh.Snapshot) {
 	groups := map[string]string{} // by app
 	for i, w := range all {
-		if k := kindIndex(w); k < 0 || w.Severity == advice || !kinds[k].grouped && !kinds[k].aboutBackends {
+		if w.Severity == advice || !isAboutServing(w) {
 			continue
 		}
 		if w.Severity == outage && groups[w.App] == "" {
@@ -158,6 +159,12 @@ func setGroups(all []api.Warning, snap *mesh.Snapshot) {
 		}
 		all[i].Group = groups[w.App]
 	}
+}
+
+// isAboutServing reports whether a warning can be the effect or a cause of an app's outage.
+func isAboutServing(w api.Warning) bool {
+	k := kindIndex(w)
+	return k >= 0 && (kinds[k].grouped || kinds[k].aboutBackends)
 }
 
 // kindIndex returns the position of the warning's kind in kinds, or -1 if only a later version knows it.
@@ -185,8 +192,7 @@ func forWatchers(all []api.Warning, losses []api.AppWarning) (events []api.AppWa
 
 // update finds the warnings of the selected kinds. It holds no lock meanwhile, because a part may be stuck.
 func (t *Tracker) update(selected func(*kind) bool) *view {
-	p := &t.parts
-	v := &view{Parts: p, now: time.Now(), Facts: p.POP.Facts(), snap: p.Router.Snapshot(), pops: p.Mesh.POPs(), far: &t.far, atDefault: &t.atDefault}
+	p, v := &t.parts, t.newView()
 	found := map[key]*entry{}
 	for i := range kinds {
 		if k := &kinds[i]; selected(k) {

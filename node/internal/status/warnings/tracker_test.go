@@ -31,6 +31,7 @@ import (
 // fakePOP has a real router and a real tracker, and plays all other parts.
 type fakePOP struct {
 	hadClients bool
+	lastHeard  time.Time
 	changes    []history.Change
 	facts      Facts
 	rows       mesh.Rows
@@ -59,7 +60,7 @@ func (p *fakePOP) AllowsBackend(netip.Addr) bool               { return false }
 func (p *fakePOP) IsShared(a netip.Addr) bool                  { return a.String() == "10.50.0.1" }
 func (p *fakePOP) Unspread() []mesh.Backend                    { return p.unspread }
 func (p *fakePOP) Apps(time.Time) map[string]monitor.App       { return p.apps }
-func (p *fakePOP) LastHeard(string) (time.Time, bool)          { return time.Time{}, false }
+func (p *fakePOP) LastHeard(string) (time.Time, bool)          { return p.lastHeard, !p.lastHeard.IsZero() }
 func (p *fakePOP) Unreached() []mesh.Fault                     { return p.unreached }
 func (p *fakePOP) State() steering.State                       { return p.state }
 func (p *fakePOP) NotReady() []string                          { return []string{"the disk is full"} }

@@ -22,7 +22,7 @@ const recentFailure = 10 * time.Second
 
 // failureWarning returns the warning about the sum of an app's failures at these POPs.
 func failureWarning(v *view, f failures.Failure, pops []string) api.Warning {
-	w := api.Warning{App: f.App, Subject: cmp.Or(f.App, "default listener"), Extent: f.Extent}
+	w := api.Warning{App: f.App, Subject: cmp.Or(f.App, "default listener"), Extent: f.Extent, Cause: v.causeOfFailure(f)}
 	var began, undo string
 	if f.Since != 0 {
 		w.Since = time.Unix(int64(f.Since), 0).UTC()
