@@ -117,6 +117,6 @@ func endingTokens(v *view) (all []api.Warning) {
 }
 
 func (v *view) hasOnlyDownBackends(app string) bool {
-	a := v.Health.Apps(v.now)[app]
+	a := v.apps()[app]
 	return a.Serving == 0 && len(a.Down) > 0
 }
