@@ -180,6 +180,7 @@ function showApp (entry, app, most) {
 function showApps () {
   const backends = Map.groupBy(last.load.backends, b => b.app)
   for (const site of sites.values()) showTargets(site, backends)
+  unfoldBrokenSites()
   const wanted = byID('filter').value.trim().toLowerCase()
   const apps = matchingApps(wanted)
   const shown = apps.slice(0, maxRows)

@@ -3,6 +3,7 @@
 
 const sites = new Map() // the elements and charts of each site that was shown
 const fewSites = 6 // so many show their totals while they are folded
+const fewBroken = 3 // if more sites are broken, they stay folded, so that the list can be read
 const phone = matchMedia('(max-width: 48rem)') // as in style.css
 const pathsEvery = 15000 // ms between two questions for the slowest paths, which search all remembered requests
 
@@ -34,7 +35,7 @@ function newSite (app, open) {
   }
   site.entry = element('details', open ? { open: '' } : {},
     element('summary', {}, element('span', {}, name(app)), site.hosts, site.state, site.totals), site.about,
-    element('div', { class: 'row columns', 'aria-hidden': 'true' }, ...cells(appColumns(true).with(0, 'App or backend, since the POPs started'))), site.targets,
+    element('div', { class: 'row columns', 'aria-hidden': 'true' }, ...cells(appColumns(true).with(0, 'App or backend'))), site.targets,
     faint('An app counts the requests sent to it. A backend counts attempts, including retries. Both count since the POPs started. ' +
       'The site counts all requests of the chosen period, also those that a POP answers itself.'),
     element('details', {}, element('summary', {}, element('span', {}, 'Routes')), site.routes),
@@ -91,7 +92,7 @@ const appsBehind = s => waysOf(s).flatMap(w => [w.target, w.app])
 const appsOfSites = () => new Set([...sites.values()].flatMap(site => appsBehind(site.service)))
 const wayText = w => (w.fallback ? 'fallback of ' : w.percent < 100 ? w.percent + ' % of ' : '') + (w.route || '/')
 
-// showTargets shows the apps inside a site, and unfolds what is not well.
+// showTargets shows the apps inside a site, and unfolds those that are not well.
 function showTargets (site, backends) {
   const s = site.service
   const closed = inMaintenance()
@@ -108,9 +109,16 @@ function showTargets (site, backends) {
     return entry
   }))
   const { up, asleep, starting, all } = appOf(s.app, apps.flatMap(app => app.all))
-  const broken = s.maintenance || hasWarning(s.app) || apps.some(app => app.broken)
-  site.state.replaceChildren(state(s.maintenance ? 'in maintenance' : apps.length ? upText(up, all.length, asleep, starting) : '', !broken))
-  unfoldIfBroken(site.entry, broken)
+  site.broken = s.maintenance || hasWarning(s.app) || apps.some(app => app.broken)
+  site.state.replaceChildren(state(s.maintenance ? 'in maintenance' : apps.length ? upText(up, all.length, asleep, starting) : '', !site.broken))
+}
+
+// unfoldBrokenSites is called after showTargets has judged each site.
+function unfoldBrokenSites () {
+  const areFew = [...sites.values()].filter(site => site.broken).length <= fewBroken
+  for (const site of sites.values()) {
+    if (areFew || !site.broken) unfoldIfBroken(site.entry, site.broken)
+  }
 }
 
 function showSite (site, s) {
@@ -124,12 +132,14 @@ function showSite (site, s) {
   ], Object.entries(s.routes || {}), Infinity)
 }
 
-// showSites adds and removes the elements of sites. An HTTP service that only other sites lead to is inside those.
+// showSites adds and removes the elements of sites, and puts those with an outage first. An HTTP service that only
+// other sites lead to is inside those.
 function showSites () {
   const web = last.services.filter(s => s.http)
   const inside = new Set(web.flatMap(s => appsBehind(s).filter(app => app !== s.app)))
   const all = web.filter(s => s.listen?.length || s.routes || !inside.has(s.app))
-  const shown = all.slice(0, maxRows)
+  const outages = new Set((last.status.warnings || []).filter(w => w.severity === 'outage').map(w => w.app))
+  const shown = all.toSorted((a, b) => outages.has(b.app) - outages.has(a.app)).slice(0, maxRows)
   for (const app of sites.keys()) {
     if (!shown.some(s => s.app === app)) sites.delete(app)
   }
