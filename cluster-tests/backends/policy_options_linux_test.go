@@ -243,7 +243,7 @@ func TestPolicyWait(t *testing.T) {
 	expectExit(0, "drain web-1 --wait 30s", "web-1 is drained at every POP")
 
 	check.passes.Store(false) // the verdict stays up for an hour
-	expectExit(1, "enable web-1 --wait 8s", "not passing its check after 8s", "status 503", "nothing was changed")
+	expectExit(1, "enable web-1 --wait 8s", "not ready for clients after 8s", "status 503", "nothing was changed")
 	if state := pops[0].Backends(t)["web-1"].State; state != "draining" {
 		t.Errorf("after its time limit, enable has left a failing backend %s", state)
 	}

@@ -23,7 +23,7 @@ func TestReadToken(t *testing.T) {
 	m.Start(t)
 	secret := addToken(t, a, "prometheus")
 	harness.Eventually(t, harness.WaitTimeout, func() error { return checkAnswer(t, b, secret, "GET /metrics", "", 200, "") })
-	if code, _, errs := b.Run(t, "token", "add", "prometheus"); code != 1 || !strings.Contains(errs, "exists") {
+	if code, _, errs := b.Run(t, "token", "add", "prometheus"); code != 1 || !strings.Contains(errs, "or revoke it first") {
 		t.Errorf("a second token of that name: %d %s", code, errs)
 	}
 	for request, want := range map[string]int{

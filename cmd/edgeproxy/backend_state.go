@@ -88,7 +88,7 @@ func (t *target) updateBackends(done string, wait *backendWait, set func() api.P
 			changed, changedIDs, goal := []api.Backend{}, []string(nil), goalDrained
 			if draining := set().Draining; draining != nil && !*draining {
 				goal = goalUp
-				if err := wait.until(ctx, pop, goalPassing, ids...); err != nil { // a backend that is starting must get no clients
+				if err := wait.until(ctx, pop, goalReady, ids...); err != nil { // a backend that is starting must get no clients
 					return err
 				}
 			}

@@ -18,6 +18,7 @@ type Successor struct {
 	process *os.Process
 	control *controlConn
 	exited  chan struct{} // closed when the process has exited
+	status  string        // such as "exit status 1", once exited is closed; "" if the process is no child of this one
 }
 
 // Start starts the command and passes it copies of the sockets and the state, encoded
@@ -64,7 +65,11 @@ func (h *Successor) start(cmd *exec.Cmd) error {
 			return err
 		}
 		h.PID, h.process = cmd.Process.Pid, cmd.Process
-		go func() { defer close(h.exited); _ = cmd.Wait() }() // the new process logs why it exited
+		go func() {
+			defer close(h.exited)
+			_ = cmd.Wait() // the state has the same information
+			h.status = cmd.ProcessState.String()
+		}()
 		return nil
 	}
 	pid, err := startOrphan(cmd)
@@ -114,6 +119,9 @@ const exitTimeout = 3 * time.Second
 // receive returns the next message. If the new process reports a failure, it waits for its exit and returns the cause.
 func (h *Successor) receive(ctx context.Context) (message, error) {
 	m, err := h.control.receive(ctx)
+	if errors.Is(err, errPeerEnded) {
+		return m, h.exitError()
+	}
 	if m.Failed == "" {
 		return m, err
 	}
@@ -122,6 +130,18 @@ func (h *Successor) receive(ctx context.Context) (message, error) {
 	// Wait, so that Kill does not cut the log short. The error only says that the process has exited or the time is over.
 	_, _ = h.control.receive(ctx)
 	return m, errors.New(m.Failed)
+}
+
+// exitError returns the error for a process that has closed the connection without a cause. It has the exit status if that is known.
+func (h *Successor) exitError() error {
+	select {
+	case <-h.exited:
+		if h.status != "" {
+			return fmt.Errorf("it has exited (%s): see its log for the reason", h.status)
+		}
+	case <-time.After(exitTimeout):
+	}
+	return errPeerEnded
 }
 
 // Kill ends the new process and returns when it has exited.

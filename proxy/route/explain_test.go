@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/geo"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/route/internal/hashes"
 )
 
@@ -66,5 +67,17 @@ func TestExplain(t *testing.T) {
 	}
 	if got := r.Explain(Query{App: "none", Client: client}, noon, 1); got.Candidates == nil || len(got.Candidates) != 0 || got.Reason != "no_backend" || got.Chosen != "" {
 		t.Errorf("no candidates: %+v", got) // [] in JSON, not null
+	}
+}
+
+func TestExplainSaysThatAClientWaitsForALostAgent(t *testing.T) {
+	for why, want := range map[string]string{
+		mesh.NoAgent + ", which last used POP eu": "unless that agent returns",
+		"its agent reports: status 500":           "cannot be served",
+	} {
+		e := Explanation{Reason: ReasonNone, Candidates: []Candidate{{ID: "a", Excluded: Failing, Why: why}}}
+		if !strings.Contains(e.Sentence(), want) {
+			t.Errorf("%s: %s", why, e.Sentence())
+		}
 	}
 }

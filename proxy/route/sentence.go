@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/wake"
 )
 
@@ -124,8 +125,13 @@ func (e *Explanation) describeSleeper() string {
 			asleep = append(asleep, wake.Rank{Weight: c.Weight, ID: c.ID})
 		}
 	}
-	if len(asleep) == 0 {
-		return ""
+	if len(asleep) > 0 {
+		return slices.MinFunc(asleep, wake.Rank.Compare).ID + " is asleep, and would start"
 	}
-	return slices.MinFunc(asleep, wake.Rank.Compare).ID + " is asleep, and would start"
+	for _, c := range e.Candidates {
+		if lacksAgent := c.Excluded == Failing && strings.HasPrefix(c.Why, mesh.NoAgent); lacksAgent {
+			return c.ID + " is " + mesh.NoAgent + ", so the client is refused unless that agent returns in time"
+		}
+	}
+	return ""
 }

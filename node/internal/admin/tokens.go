@@ -86,7 +86,7 @@ func (a *Tokens) AddToken(ctx context.Context, t api.Token, hash string) error {
 			return err
 		}
 		if exists && (until == 0 || now < until) {
-			return api.Exists("token", t.Name)
+			return api.TokenExists(t.Name)
 		}
 		if err := tables.PutOptions(tx, sqlite.Tokens, t.Name, change); err != nil {
 			return err
