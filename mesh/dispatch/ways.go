@@ -223,6 +223,19 @@ func Reached(snap *mesh.Snapshot, site *mesh.Service) (apps []string) {
 	return slices.Compact(apps)
 }
 
+// Shares returns the apps that get regular clients of a site, each with the sum of its Parts on all Needed ways.
+func Shares(snap *mesh.Snapshot, site *mesh.Service) map[string]int {
+	shares := map[string]int{}
+	for _, w := range Needed(snap, site) {
+		for _, app := range w.Apps {
+			if app.Parts > 0 {
+				shares[app.Name] += app.Parts
+			}
+		}
+	}
+	return shares
+}
+
 // IsClosed reports whether --private or maintenance keeps a client from the target of a route, as for To.
 func IsClosed(snap *mesh.Snapshot, site *mesh.Service, target string, client netip.Addr, country string) bool {
 	why, _ := new(httproute.Decision).Refusal(client, country, Maintenance(snap, site, To(snap, site, target).Target))

@@ -50,6 +50,7 @@ type run struct {
 	Votes          uint32 // failed ones
 	Served, Failed uint64 // requests
 	Symptom        Symptom
+	FailingApp     FailingApp
 	Lead           int // of Symptom over all others, up to maxLead
 	Warns          bool
 	Changed        bool // a vote after the last failure had another symptom, or none
@@ -104,6 +105,9 @@ func (p *partScore) vote(b *ballot, site *partScore, now second) {
 		r.Served++
 	} else if r.Score > 0 && c.Fails && !c.Ignored {
 		r.Failed++
+		if isPartOfOutage := b.Grade == Broken || b.Outcome == r.Symptom.Outcome; isPartOfOutage {
+			r.FailingApp.AddFailure(b.app, b.began)
+		}
 	}
 }
 

@@ -40,7 +40,7 @@ type Site struct {
 
 // Add counts a visit. It allocates only for a new part. It never waits: a busy site is judged by a sample.
 func (s *Site) Add(v *Visit) {
-	b, hash := ballot{Symptom: v.Symptom, Grade: v.Grade, client: v.clientID()}, v.pathHash()
+	b, hash := ballot{Symptom: v.Symptom, Grade: v.Grade, client: v.clientID(), app: cmp.Or(v.BackendApp, v.App), began: v.Time}, v.pathHash()
 	if !s.mu.TryLock() {
 		return
 	}
@@ -78,6 +78,22 @@ func (s *Site) HasServed(v *Visit) bool {
 	}
 	defer s.mu.Unlock()
 	return s.past != nil && s.past.Paths.touch(v.pathHash(), false)
+}
+
+// HasServedBelow reports whether the site may have served a path that begins like this one. It compares at most two segments.
+func (s *Site) HasServedBelow(path string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.past == nil || !s.past.site().exists() {
+		return false
+	}
+	first, both := segments(path)
+	mayBePruned := len(s.past.Places) >= maxParts-sparePlaces
+	if first == otherPaths || first == "/" || mayBePruned {
+		return true
+	}
+	name := cmp.Or(both, first)
+	return s.past.Places[Part{Name: name}].exists() || s.past.Places[Part{Name: name, Writes: true}].exists()
 }
 
 func (s *Site) addRequestLocked(v *Visit, b *ballot, site *partScore) {
@@ -133,6 +149,7 @@ type Outage struct {
 	Symptom
 	Since, Last    time.Time // of the first and the last failure
 	Served, Failed uint64    // requests since then
+	FailingApp     FailingApp
 }
 
 // Verdict is the state of a site.
@@ -162,7 +179,7 @@ func (s *Site) Judge(at time.Time) Verdict {
 		case s.isGoneLocked(key.Name, p):
 			v.Gone = append(v.Gone, key.Name)
 		case r.Warns:
-			v.Outages = append(v.Outages, Outage{key, r.Symptom, time.Unix(int64(r.Since), 0), time.Unix(int64(r.Last), 0), r.Served, r.Failed})
+			v.Outages = append(v.Outages, Outage{key, r.Symptom, time.Unix(int64(r.Since), 0), time.Unix(int64(r.Last), 0), r.Served, r.Failed, r.FailingApp})
 		case fades:
 			p.Refused, p.All = p.Refused*23/24, p.All*23/24
 		}

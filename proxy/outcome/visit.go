@@ -49,6 +49,7 @@ func (s Symptom) Reason() string {
 type Visit struct {
 	Symptom
 	Grade              Grade
+	BackendApp         string // of the backend that got the request; "" if none did
 	Time               time.Time
 	Client             netip.Addr
 	Host, Method, Path string // a handshake has only a host
@@ -88,7 +89,9 @@ type ballot struct {
 	client uint16
 	known  bool // its path was served before
 
-	lacksAssets bool // see missingAssets
+	lacksAssets bool   // see missingAssets
+	app         string // that of the backend, or else the one that the request was for
+	began       time.Time
 }
 
 // clientID returns a short hash of the address, or with IPv6 of its network. It is never 0.

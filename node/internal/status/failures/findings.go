@@ -7,12 +7,16 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 	"github.com/edgeproxy/edgeproxy/proxy/outcome"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
 // maxCompared is the number of backends of an app with which a failing one is compared.
 const maxCompared = 16
+
+// countDelay is the usual time from the start of a request until a streak shows its failure.
+const countDelay = 2 * time.Second
 
 // Findings are the failures at one POP that the counts of an app do not show.
 type Findings struct {
@@ -29,6 +33,7 @@ type Findings struct {
 type BackendFailure struct {
 	ID, App string
 	Reason  outcome.Outcome
+	IsLeft  bool // a change has taken the regular clients off the app since the last failure
 
 	callStatus string // of its service
 }
@@ -53,6 +58,7 @@ type streakState struct {
 	failures uint32
 	moved    time.Time                         // when failures last changed
 	others   map[*outcome.Streak]outcome.Tally // of the service's other backends, when they were first compared
+	app      outcome.FailingApp
 }
 
 // shortage has a bit for each of the last 8 seconds, which is set if a counter has grown in it.
@@ -92,15 +98,28 @@ func (f *finder) find(h *history, snap *mesh.Snapshot, now time.Time) *Findings 
 	for id, streak := range f.router.Streaks() {
 		state := f.follow(streak, before, now)
 		b, known := snap.Backend(id)
+		if known {
+			state.app.AddFailure(b.App, state.moved.Add(-countDelay))
+			state.app.Update(hasRegularClients(snap, b.App), now)
+			f.streaks[streak] = state
+		}
 		reason := streak.Verdict()
 		named := known && b.IsEnabled() && !b.Draining && state.othersServe(f.others(b, usable, snap, now)) && reason != outcome.Served
 		if named && !f.isDown(b, now) {
 			counter := f.server.Clients().Of(cmp.Or(snap.NamedBy[b.App], b.App))
-			found.Backends = append(found.Backends, BackendFailure{id, b.App, reason, counter.CallStatus()})
+			found.Backends = append(found.Backends, BackendFailure{id, b.App, reason, state.app.IsLeft(), counter.CallStatus()})
 		}
 		f.router.SetBroken(id, named && reason == outcome.Closed)
 	}
 	return found
+}
+
+// hasRegularClients reports whether a listener leads to an app, other than by a rule or as a stand-in.
+func hasRegularClients(snap *mesh.Snapshot, app string) bool {
+	sendsClients := func(service string) bool { return dispatch.Shares(snap, new(snap.Service(service)))[app] > 0 }
+	hasListener := len(snap.Service(app).Listen) > 0 || dispatch.AtDefault(snap, "", app)
+	hasOwnClients := hasListener && sendsClients(app)
+	return hasOwnClients || slices.ContainsFunc(dispatch.Senders(snap, app), sendsClients)
 }
 
 // isDown reports whether a health check has taken the backend out, so that its streak is of earlier clients.

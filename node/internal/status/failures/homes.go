@@ -126,7 +126,8 @@ func (r report) addHomes(down map[string]Failure) {
 	for app, f := range down {
 		maps.DeleteFunc(r.failing, func(site string, bySite Failure) bool { return site != app && bySite.target == app })
 		byVisitors, fails := r.failing[app]
-		isWorse := byVisitors.Extent == api.Partial && f.Extent == api.Total
+		isWider := byVisitors.Extent == api.Partial && f.Extent == api.Total
+		isWorse := isWider || byVisitors.LeftApp != ""
 		if isWorse || !fails && len(r.failing) < maxFailing {
 			r.failing[app] = f
 		}

@@ -96,7 +96,7 @@ func (m *Monitor) publish(r report, h *history, now time.Time) bool {
 	}
 	m.latest.Store(&r)
 	r.setNotes(m.router)
-	return !maps.EqualFunc(r.failing, before.failing, func(a, b Failure) bool { return a.Reason == b.Reason })
+	return !maps.EqualFunc(r.failing, before.failing, func(a, b Failure) bool { return a.Reason == b.Reason && a.LeftApp == b.LeftApp })
 }
 
 // Totals returns the counts of each app since this process started. Hits of the cache count as served.

@@ -18,7 +18,24 @@ func judgeSites(sites map[string]*outcome.Site, snap *mesh.Snapshot, now time.Ti
 	for app, site := range sites {
 		if v, s := site.Judge(now), snap.Service(app); s.HTTP != "" && !s.Maintenance {
 			all[app] = v
+			if len(v.Outages) > 0 {
+				shares := dispatch.Shares(snap, &s)
+				site.UpdateFailingApps(func(app string) bool { return shares[app] > 0 }, now)
+			}
 		}
+	}
+	return all
+}
+
+// HasServedBelow is outcome.Site.HasServedBelow for the site of an app with HTTP.
+func (m *Monitor) HasServedBelow(site, path string) bool {
+	return m.server.Clients().Of(site).Site.HasServedBelow(path)
+}
+
+// withoutLeft omits the outages whose app has lost its clients, unless that holds for all.
+func withoutLeft(all []outcome.Outage) []outcome.Outage {
+	if rest := slices.DeleteFunc(slices.Clone(all), func(o outcome.Outage) bool { return o.FailingApp.IsLeft() }); len(rest) > 0 {
+		return rest
 	}
 	return all
 }
@@ -30,14 +47,20 @@ func (r report) addOutages(sites map[string]outcome.Verdict, snap *mesh.Snapshot
 		if len(v.Outages) == 0 {
 			continue
 		}
+		v.Outages = withoutLeft(v.Outages)
 		o := v.Outages[0]
 		if _, fails := r.failing[o.App]; fails || isChosenByRule(snap, site, o.App) {
 			site = o.App
 		}
 		f, fails := r.failing[site]
-		if !fails && len(r.failing) < maxFailing {
+		isNew := !fails && len(r.failing) < maxFailing
+		replacesRisk := f.LeftApp != "" && !o.FailingApp.IsLeft() // two sites can lead to one app
+		if isNew || replacesRisk {
 			f = Failure{Reason: o.Reason(), Served: o.Served, Failed: o.Failed, Seconds: int(now.Sub(o.Since).Seconds()), target: o.App}
 			f.Extent = extent(slices.ContainsFunc(v.Outages, failsMostOfSite))
+			if o.FailingApp.IsLeft() {
+				f.LeftApp = o.FailingApp.Name
+			}
 		}
 		if f.Reason == o.Reason() {
 			f.Since, f.Status, f.Place, f.Where = uint32(o.Since.Unix()), o.Status, o.Name, where(v.Outages)

@@ -48,7 +48,7 @@ func newRecentRows(changes []history.Change, snap *mesh.Snapshot) *recentRows {
 			case sqlite.Services.Name:
 				all.byApp[key] = append(all.byApp[key], rowChange{&rows[i], c, nil, order})
 			case sqlite.Options.Name:
-				if table, owner, name := schema.CutOptionID(key); table == sqlite.Services.Name && slices.Contains(directions, name) {
+				if table, owner, name := schema.CutOptionID(key); table == sqlite.Services.Name && slices.Contains(Directions, name) {
 					all.directions[owner] = append(all.directions[owner], rowChange{&rows[i], c, mesh.Tables.Get(table).Option(name), order})
 				} else if table == sqlite.Backends.Name && slices.Contains(tlsOptions, name) {
 					all.byBackend[owner] = append(all.byBackend[owner], rowChange{&rows[i], c, nil, order})

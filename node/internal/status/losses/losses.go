@@ -34,8 +34,10 @@ const (
 	maxSearches   = 100                   // in the history for the cause of a loss
 	answerTimeout = time.Second           // for which the answer to a change waits for its entry in the history
 	answerPause   = 50 * time.Millisecond // between two searches for an answer
-	maxUndone     = 5                     // changes in a command
 )
+
+// MaxUndone is the largest number of changes in the undo command of a warning.
+const MaxUndone = 5
 
 // ChangesFunc returns the changes of the operators' rows that were made within a duration before now,
 // the latest first.
@@ -139,7 +141,7 @@ func newWarning(text string, since time.Time, changes []history.Change) api.Warn
 	for _, c := range changes {
 		w.Command += " " + c.ID
 	}
-	if len(changes) > maxUndone {
+	if len(changes) > MaxUndone {
 		w.Command = "edgeproxy history --since 5m"
 	}
 	return w

@@ -11,8 +11,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 )
 
-// directions are the options that say which apps get the clients of a service.
-var directions = []string{"send_to", "restrict_routes"}
+// Directions are the options that say which apps get the clients of a service.
+var Directions = []string{"send_to", "restrict_routes"}
 
 // service is a service that has served, and may have been sent to apps that do not.
 type service struct {

@@ -25,7 +25,9 @@ func (c *collector) outcomes(out page) {
 		}
 	}
 	for _, f := range c.parts.Outcomes.Failing(time.Now()) {
-		out.gauge(descAppFails, 1, f.POP, f.App, f.Reason)
+		if f.LeftApp == "" {
+			out.gauge(descAppFails, 1, f.POP, f.App, f.Reason)
+		}
 	}
 	for _, w := range slices.Concat(c.parts.Warnings.List()) {
 		out.gauge(descWarning, 1, w.Help, w.Severity, w.Subject)

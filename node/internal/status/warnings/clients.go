@@ -71,7 +71,7 @@ func withRequests(v *view, app, filter, command string) string {
 // failingClients returns one warning for each app, with the reason of the POP at which most clients fail. The
 // reason is not in the subject, because it changes while an outage lasts.
 func failingClients(v *view) (all []api.Warning) {
-	for failing := slices.DeleteFunc(slices.Clone(v.Outcomes.Failing(v.now)), v.isEndedByDrain); len(failing) > 0; {
+	for failing := v.currentFailures(); len(failing) > 0; {
 		worst := failing[0]
 		var sum failures.Failure
 		var pops []string
@@ -93,6 +93,16 @@ func failingClients(v *view) (all []api.Warning) {
 	return all
 }
 
+// currentFailures returns the failures of all POPs. It omits those that a change has ended, if the app still fails at another POP.
+func (v *view) currentFailures() []failures.Failure {
+	all := slices.DeleteFunc(slices.Clone(v.Outcomes.Failing(v.now)), v.isEndedByDrain)
+	stillFails := map[string]bool{}
+	for _, f := range all {
+		stillFails[f.App] = stillFails[f.App] || f.LeftApp == ""
+	}
+	return slices.DeleteFunc(all, func(f failures.Failure) bool { return f.LeftApp != "" && stillFails[f.App] })
+}
+
 // worseExtent returns the extent of an outage at two POPs. An unknown one is never the worse one.
 func worseExtent(a, b string) string {
 	if b == api.Total {
@@ -107,7 +117,8 @@ func (v *view) isEndedByDrain(f failures.Failure) bool {
 	return isDrained && f.Last != 0 && v.now.Sub(time.Unix(int64(f.Last), 0)) > time.Minute
 }
 
-// failingBackends returns an outage for each backend that keeps failing clients, and a risk for each that is ejected.
+// failingBackends returns an outage for each backend that keeps failing clients, and a risk for each that is ejected
+// or whose app has lost its clients.
 func failingBackends(v *view) []api.Warning {
 	all := ejectedBackends(v)
 	for _, b := range v.Outcomes.Findings().Backends {
@@ -118,8 +129,12 @@ func failingBackends(v *view) []api.Warning {
 		if b.Reason == outcome.Closed {
 			cause = "it breaks their connections without an answer, so it is now the last choice"
 		}
-		all = append(all, api.Warning{App: b.App, Subject: b.ID, Command: withRequests(v, b.App, "--backend "+shellescape.Quote(b.ID), drainCommand(v.snap, b.ID)),
-			Text: fmt.Sprintf("%s: the backend %s fails most of its clients, while others serve: %s", cmp.Or(b.App, "(no app)"), b.ID, cause)})
+		w := api.Warning{App: b.App, Subject: b.ID, Command: withRequests(v, b.App, "--backend "+shellescape.Quote(b.ID), drainCommand(v.snap, b.ID)),
+			Text: fmt.Sprintf("%s: the backend %s fails most of its clients, while others serve: %s", cmp.Or(b.App, "(no app)"), b.ID, cause)}
+		if b.IsLeft {
+			w.Severity, w.Text = risk, w.Text+leftClause(b.App)
+		}
+		all = append(all, w)
 	}
 	return all
 }

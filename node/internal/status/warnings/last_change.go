@@ -3,14 +3,15 @@ package warnings
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
 
-	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/crdt/history"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
+	"github.com/edgeproxy/edgeproxy/node/internal/status/failures"
 )
 
 // maxCheckDelay is the longest time between the change of a backend and a failure of its checks that cites the change.
@@ -19,23 +20,63 @@ const maxCheckDelay = time.Minute
 // citesChangeFor is how long the warning about a backend that is down cites a change. Meanwhile, each update reads the history.
 const citesChangeFor = time.Hour
 
-// lastChange cites the last change that concerns an app's clients in the day before t. Without one it returns "".
-func lastChange(v *view, app string, t time.Time) (clause, undo string) {
-	apps := append(dispatch.Senders(v.snap, app), app)
-	for _, way := range dispatch.Needed(v.snap, new(v.snap.Service(app))) {
+// citedFor is the longest time between a change and the failures of clients that cite it.
+const citedFor = 24 * time.Hour
+
+// changesSince is POP.Changes, but may also return earlier changes. The warnings of one view share a reading of the history.
+func (v *view) changesSince(t time.Time) []history.Change {
+	if v.changesFrom.IsZero() || t.Before(v.changesFrom) {
+		v.changesFrom = t.Truncate(time.Minute)
+		v.changes = v.POP.Changes(v.changesFrom)
+	}
+	return v.changes
+}
+
+// lastChange returns the last change that concerns an app's clients in the day before t, and the later changes, the latest
+// first. Changes to backends count only if those get clients: a deploy drains the former ones right after its switch.
+func lastChange(v *view, app string, t time.Time) (_ history.Change, later []history.Change, found bool) {
+	service := new(v.snap.Service(app))
+	apps, serving := append(dispatch.Senders(v.snap, app), app), slices.Collect(maps.Keys(dispatch.Shares(v.snap, service)))
+	for _, way := range dispatch.Needed(v.snap, service) {
 		apps = slices.Concat(apps, way.Regular(), []string{way.Target.App})
 	}
 	if app == "" {
-		apps = append(apps, v.Listener.Apps(v.snap)...)
+		atDefault := v.Listener.Apps(v.snap)
+		apps, serving = append(apps, atDefault...), append(serving, atDefault...)
 	}
-	matches := func(r history.Row) bool { return concerns(v.snap, r, apps) }
-	changes := v.POP.Changes(t.Add(-24 * time.Hour))
-	for _, c := range changes {
-		if precedes(c, t) && (len(c.Rows) == 0 || slices.ContainsFunc(c.Rows, matches)) { // a restore has no rows
-			return cite(c, t, changes)
+	matches := func(r history.Row) bool {
+		if table, _ := ownerOf(r); table == "backends" {
+			return concerns(v.snap, r, serving)
+		}
+		return concerns(v.snap, r, apps)
+	}
+	changes := v.changesSince(t.Add(-citedFor))
+	for i, c := range changes {
+		isInTime := precedes(c, t) && t.Sub(time.UnixMilli(c.At)) <= citedFor
+		isRestore := len(c.Rows) == 0
+		if isInTime && (isRestore || slices.ContainsFunc(c.Rows, matches)) {
+			return c, changes[:i], true
 		}
 	}
-	return "", ""
+	return history.Change{}, nil, false
+}
+
+// changeBefore cites the last change before the failures of an app's clients, and returns the undo that can repair them.
+// Each may be "". If clients reach no backend, only the warnings about backends cite a change, because they check that it fits.
+func changeBefore(v *view, f failures.Failure, hasOtherCause bool) (clause, undo string) {
+	if f.ReachesNoBackend() {
+		return "", ""
+	}
+	began := time.Unix(int64(f.Since), 0)
+	c, later, found := lastChange(v, f.App, began)
+	if !found {
+		return "", ""
+	}
+	clause, canUndo := cite(c, began, later)
+	if !canUndo || hasOtherCause || f.LeftApp != "" {
+		return clause, ""
+	}
+	return clause, repairingUndo(v, c, later)
 }
 
 // lastChangeOfBackend cites the last change that can have failed a backend's checks, if it came shortly before t. Otherwise
@@ -51,11 +92,18 @@ func lastChangeOfBackend(b *mesh.Backend, t time.Time, changes []history.Change)
 		return "", ""
 	}
 	c := changes[i]
-	addsBackend := func(r history.Row) bool { return r.Table == "backends" && !r.Existed && isOfBackend(r) }
-	if !precedes(c, t) || t.Sub(time.UnixMilli(c.At)) > maxCheckDelay || slices.ContainsFunc(c.Rows, addsBackend) {
+	if !precedes(c, t) || t.Sub(time.UnixMilli(c.At)) > maxCheckDelay || addsBackend(c, cmp.Or(b.Row, b.ID)) {
 		return "", ""
 	}
-	return cite(c, t, changes)
+	clause, canUndo := cite(c, t, changes)
+	if !canUndo {
+		return clause, ""
+	}
+	return clause, undoCommand(c.ID)
+}
+
+func addsBackend(c history.Change, id string) bool {
+	return slices.ContainsFunc(c.Rows, func(r history.Row) bool { return r.Table == "backends" && !r.Existed && r.Key.Any() == id })
 }
 
 // harmlessColumns are the columns of a backend that its checks do not depend on. With --long-jobs, they do on hard_limit.
@@ -72,19 +120,15 @@ func precedes(c history.Change, t time.Time) bool {
 	return t.Sub(time.UnixMilli(c.At)) > -2*time.Second
 }
 
-// cite returns a clause that says how long after c the time t is, and the command that undoes c. There is no command
-// if the history lacks its rows, if one of changes has undone it, or if it is an undo: failures can outlast the undo
-// that repairs them.
-func cite(c history.Change, t time.Time, changes []history.Change) (clause, undo string) {
+// cite returns a clause that says how long after c the time t is. canUndo is false if the history lacks the rows of c, if
+// one of changes has undone it, or if it is an undo: failures can outlast the undo that repairs them.
+func cite(c history.Change, t time.Time, changes []history.Change) (clause string, canUndo bool) {
 	distance := max(t.Sub(time.UnixMilli(c.At)), time.Second).Round(time.Second)
 	clause = fmt.Sprintf(", %s after the change %s", distance, c.ID)
 	if isUndone(c.ID, changes) {
-		return clause + ", which is undone", ""
+		return clause + ", which is undone", false
 	}
-	if c.Complete && len(c.Rows) > 0 && c.Author.Undoes == "" {
-		undo = "edgeproxy undo " + shellescape.Quote(c.ID) + "  # if that change is the cause"
-	}
-	return clause, undo
+	return clause, c.Complete && len(c.Rows) > 0 && c.Author.Undoes == ""
 }
 
 // isUndone reports whether one of the changes, the latest first, undoes the change id and is not undone itself.

@@ -7,7 +7,9 @@ import (
 
 	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/proxy/requestlog"
+	"github.com/edgeproxy/edgeproxy/proxy/retry"
 	"github.com/edgeproxy/edgeproxy/proxy/route/outlier"
 )
 
@@ -27,7 +29,7 @@ func avoidedBackends(v *view) (all []api.Warning) {
 	for _, f := range v.Avoided {
 		b, exists := v.snap.Backend(f.Backend)
 		isEjected := slices.ContainsFunc(v.Outliers, func(e *outlier.Ejection) bool { return e.Backend.ID == f.Backend })
-		if !exists || !b.Routable() || isEjected {
+		if !exists || !b.Routable() || isEjected || !v.hasRetryTarget(b, f) {
 			continue
 		}
 		subject := fmt.Sprintf("%s: the backend %s ", b.App, b.ID)
@@ -40,6 +42,16 @@ func avoidedBackends(v *view) (all []api.Warning) {
 		all = append(all, w)
 	}
 	return all
+}
+
+// hasRetryTarget reports whether another backend can serve what b fails. A retry stays in its app, but a finding may rest
+// on the successes of another app of the site. Unless a retry has worked, a backend with a finding of its own does not count.
+func (v *view) hasRetryTarget(b *mesh.Backend, f retry.Finding) bool {
+	hasWorked := f.SparesWrites
+	return mesh.Any(v.snap.OfApp(b.App), func(other *mesh.Backend) bool {
+		failsToo := slices.ContainsFunc(v.Avoided, func(g retry.Finding) bool { return g.Backend == other.ID && g.IsLasting })
+		return other.ID != b.ID && v.canServe(other) && (hasWorked || !failsToo)
+	})
 }
 
 func (v *view) countOutliers(app string) (n int) {

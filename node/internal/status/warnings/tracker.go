@@ -40,6 +40,7 @@ type Tracker struct {
 	changed   atomic.Bool // see Signal
 	far       farRequests
 	atDefault listenerApps
+	dryRuns   dryRuns
 
 	mu      sync.Mutex
 	updated time.Time // start of the last update that was applied

@@ -31,6 +31,9 @@ import (
 // fakePOP has a real router and a real tracker, and plays all other parts.
 type fakePOP struct {
 	hadClients bool
+	served     map[string]bool // sites, each followed by a path
+	tried      []string        // the ids of each dry run
+	undoWarns  bool
 	lastHeard  time.Time
 	changes    []history.Change
 	facts      Facts
@@ -71,6 +74,13 @@ func (p *fakePOP) HadClients(string) bool                      { return p.hadCli
 func (p *fakePOP) Changes(time.Time) []history.Change          { return p.changes }
 func (p *fakePOP) Watchers() int                               { return 0 }
 func (p *fakePOP) SetWarnings(w []api.AppWarning, _ time.Time) { p.watched = w }
+
+func (p *fakePOP) HasServedBelow(site, path string) bool { return p.served[site+path] }
+
+func (p *fakePOP) TryUndo(ids []string) (isClean, hasFinished bool) {
+	p.tried = append(p.tried, strings.Join(ids, " "))
+	return !p.undoWarns, true
+}
 
 func (p *fakePOP) POPs() *poplist.List {
 	l := &poplist.List{Self: p.self, Peers: []poplist.POP{p.peer.self, p.third}}

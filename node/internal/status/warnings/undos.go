@@ -3,9 +3,125 @@ package warnings
 import (
 	"slices"
 	"strings"
+	"sync"
+	"time"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/crdt/history"
+	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
+	"github.com/edgeproxy/edgeproxy/mesh/schema"
+	"github.com/edgeproxy/edgeproxy/node/internal/status/losses"
 )
+
+// dryRunPause is the time without dry runs after one that has not finished.
+const dryRunPause = 30 * time.Second
+
+func undoCommand(ids ...string) string { return "edgeproxy undo " + shellescape.QuoteCommand(ids) }
+
+// repairingUndo returns the command that undoes a change, or "" if that cannot repair an outage. If the change has moved
+// clients to other apps, the command also undoes the later changes to the backends of the former apps, such as their drain.
+func repairingUndo(v *view, c history.Change, later []history.Change) string {
+	needed := map[string]bool{c.ID: true}
+	for _, app := range formerApps(v.snap, c) {
+		restoresBackends := false
+		for _, other := range later {
+			if changesBackendOf(v.snap, other, app) {
+				needed[other.ID], restoresBackends = true, true
+			}
+		}
+		if !v.mayServeAfterUndo(app, restoresBackends) {
+			return ""
+		}
+	}
+	var ids []string
+	for _, other := range later {
+		if needed[other.ID] {
+			ids = append(ids, other.ID)
+		}
+	}
+	ids = append(ids, c.ID)
+	if len(ids) > losses.MaxUndone || !v.dryRuns.isClean(v, ids) {
+		return ""
+	}
+	return undoCommand(ids...)
+}
+
+// formerApps returns the apps that would get more clients of a service without a change of its --to or its routes.
+func formerApps(snap *mesh.Snapshot, c history.Change) (apps []string) {
+	for _, r := range c.Rows {
+		key, _ := r.Key.Any().(string)
+		table, app, option := schema.CutOptionID(key)
+		if r.Table != "options" || table != "services" || !slices.Contains(losses.Directions, option) {
+			continue
+		}
+		former := snap.Service(app)
+		current := dispatch.Shares(snap, new(former))
+		for _, cell := range r.Cells {
+			_ = mesh.Tables.Get(table).Option(option).Field.Read(&former, cell.Old.Any()) // the dry run warns of an invalid value
+		}
+		for app, parts := range dispatch.Shares(snap, &former) {
+			if parts > current[app] {
+				apps = append(apps, app)
+			}
+		}
+	}
+	return apps
+}
+
+// changesBackendOf reports whether a change has altered or removed a backend of an app. It ignores a backend that the change adds.
+func changesBackendOf(snap *mesh.Snapshot, c history.Change, app string) bool {
+	return slices.ContainsFunc(c.Rows, func(r history.Row) bool {
+		table, id := ownerOf(r)
+		return table == "backends" && concerns(snap, r, []string{app}) && !addsBackend(c, id)
+	})
+}
+
+// mayServeAfterUndo reports whether an app may have a working backend after an undo. restoresBackends is true if that
+// undo reverts changes to the app's backends.
+func (v *view) mayServeAfterUndo(app string, restoresBackends bool) bool {
+	down, isEmpty := v.Router.Down(), true
+	for b := range v.snap.OfApp(app) {
+		if b.Deleted {
+			continue
+		}
+		isEmpty = false
+		works := !b.Expired && !slices.Contains(down, b.ID)
+		if works && (restoresBackends || isInUse(b)) {
+			return true
+		}
+	}
+	return isEmpty && restoresBackends
+}
+
+// dryRuns keeps the results of the dry runs of undos for one snapshot, because each reads all rows. It is safe for concurrent use.
+type dryRuns struct {
+	mu         sync.Mutex
+	snap       *mesh.Snapshot
+	clean      map[string]bool // by command
+	timedOutAt time.Time
+}
+
+// isClean reports whether an undo would write something, without a warning or a refusal.
+func (d *dryRuns) isClean(v *view, ids []string) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.snap != v.snap {
+		d.snap, d.clean = v.snap, map[string]bool{}
+	}
+	command := undoCommand(ids...)
+	if isClean, isKnown := d.clean[command]; isKnown || time.Since(d.timedOutAt) < dryRunPause {
+		return isClean
+	}
+	isClean, hasFinished := v.POP.TryUndo(ids)
+	if !hasFinished {
+		d.timedOutAt = time.Now()
+		return false
+	}
+	d.clean[command] = isClean
+	return isClean
+}
 
 // omitContainedUndos removes each undo command that another one of the same group contains, so that the operator
 // need not choose between them. It reads the commands' text, because the warnings of other POPs have nothing else.
@@ -28,15 +144,11 @@ func omitContainedUndos(all []api.Warning) {
 	}
 }
 
-// containsUndo reports whether the command line outer undoes all that inner undoes, and more. If both undo the same,
-// the one without a comment contains the other.
+// containsUndo reports whether the command line outer undoes all that inner undoes, and more.
 func containsUndo(outer, inner string) bool {
 	outerIDs, innerIDs := undoneBy(outer), undoneBy(inner)
 	isMissing := func(id string) bool { return !slices.Contains(outerIDs, id) }
-	if len(innerIDs) == 0 || slices.ContainsFunc(innerIDs, isMissing) {
-		return false
-	}
-	return len(outerIDs) > len(innerIDs) || len(outer) < len(inner)
+	return len(innerIDs) > 0 && len(outerIDs) > len(innerIDs) && !slices.ContainsFunc(innerIDs, isMissing)
 }
 
 // undoneBy returns the ids of the changes that a command line undoes. It returns nil for other commands.
@@ -45,6 +157,5 @@ func undoneBy(line string) []string {
 	if !isUndo {
 		return nil
 	}
-	ids, _, _ = strings.Cut(ids, " #")
 	return strings.Fields(ids)
 }

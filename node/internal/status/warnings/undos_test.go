@@ -14,7 +14,7 @@ import (
 
 func TestUndoIsLeftOutIfAnotherOfTheOutageContainsIt(t *testing.T) {
 	for loss, wantsBoth := range map[[2]string]bool{ // app and changes
-		{"web", "us:4 eu:2"}: false, {"web", "us:4"}: false, {"web", "us:40 eu:2"}: true, {"db", "us:4 eu:2"}: true,
+		{"web", "us:4 eu:2"}: false, {"web", "us:4"}: true, {"web", "us:40 eu:2"}: true, {"db", "us:4 eu:2"}: true,
 	} {
 		us, _ := twoPOPs()
 		us.changes = []history.Change{{ID: "us:4", At: 1e12, Complete: true, Rows: []history.Row{{Table: "services", Key: crdt.TextValue("web")}}}}
@@ -60,7 +60,7 @@ func TestBackendThatWentDownCitesItsLastChange(t *testing.T) {
 		us.apps = map[string]monitor.App{"web": {Serving: 1, Down: []string{"a (down)"}, Since: downAt, First: "a"}}
 		text, command := "web: 1 of 2 backends cannot serve: a (down)", "edgeproxy backend list"
 		if name == "shortly before" || name == "then harmless" {
-			text, command = cited, command+"\nedgeproxy undo eu:2  # if that change is the cause"
+			text, command = cited, command+"\nedgeproxy undo eu:2"
 		}
 		if w := us.list()[0]; w.Text != text || w.Command != command {
 			t.Errorf("%s: got %+v", name, w)

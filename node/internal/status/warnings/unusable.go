@@ -119,7 +119,7 @@ func deniedWarning(app, place string, rule *mesh.ClientRule) api.Warning {
 // unusable returns a function that finds the warnings of Unusable with this ID.
 func unusable(id string) func(*view) []api.Warning {
 	return func(v *view) (all []api.Warning) {
-		for app, w := range Unusable(v.snap, v.Listener, v.MeshTime) {
+		for app, w := range v.unusable() {
 			if w.Help == id {
 				w.App, w.Subject = app, cmp.Or(app, "default listener")
 				all = append(all, w)

@@ -27,11 +27,15 @@ func failureWarning(v *view, f failures.Failure, pops []string) api.Warning {
 	if f.Since != 0 {
 		w.Since = time.Unix(int64(f.Since), 0).UTC()
 		var change string
-		change, undo = lastChange(v, f.App, w.Since)
+		change, undo = changeBefore(v, f, w.Cause != "")
 		began = "; it began at " + human.Time(w.Since) + change
 	}
 	if last := time.Unix(int64(f.Last), 0); f.Last != 0 && v.now.Sub(last) > recentFailure {
 		began += "; the last failure was at " + human.Time(last)
+	}
+	if f.LeftApp != "" {
+		w.Severity, w.Extent = risk, ""
+		began += leftClause(f.LeftApp)
 	}
 	describe := func(f failures.Failure) (text, command string) {
 		return w.Subject + ": " + failureText(v, f, pops) + began, strings.TrimSpace(failureCommand(v, f) + "\n" + undo)
@@ -43,6 +47,9 @@ func failureWarning(v *view, f failures.Failure, pops []string) api.Warning {
 	}
 	return w
 }
+
+// leftClause explains why the failures of an app are only a risk.
+func leftClause(app string) string { return "; a change has since taken the clients off app " + app }
 
 // hiddenPlace returns the words that replace a place whose name visitors have chosen, or else "".
 func hiddenPlace(v *view, f failures.Failure) string {

@@ -37,7 +37,7 @@ func TestUndoIsOfferedIfTheHistoryHasTheWholeChange(t *testing.T) {
 		us.failing = []failures.Failure{{App: "web", Since: 1e9, Place: "/cart", Where: "/cart"}}
 		w := us.list()[0]
 		for _, command := range []string{w.Command, w.PathlessCommand} {
-			if !strings.Contains(w.Text, "eu:7") || strings.HasSuffix(command, "\nedgeproxy undo eu:7  # if that change is the cause") != (name == "whole") {
+			if !strings.Contains(w.Text, "eu:7") || strings.HasSuffix(command, "\nedgeproxy undo eu:7") != (name == "whole") {
 				t.Errorf("%s: got %+v", name, w)
 			}
 		}
