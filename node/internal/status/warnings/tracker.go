@@ -41,6 +41,7 @@ type Tracker struct {
 	far       farRequests
 	atDefault listenerApps
 	dryRuns   dryRuns
+	tokens    agentTokens
 
 	mu      sync.Mutex
 	updated time.Time // start of the last update that was applied
