@@ -46,6 +46,11 @@ func (f Failure) ReachesNoBackend() bool {
 	return f.Reason == outcome.NoBackend.String() || f.Reason == outcome.ConnectFailed.String()
 }
 
+// IsOfWaits reports whether the clients wait in vain. They also do that while the POP looks for a backend.
+func (f Failure) IsOfWaits() bool {
+	return f.Reason == outcome.Stuck.String() || f.Reason == outcome.Slow.String() || f.Reason == outcome.GaveUp
+}
+
 // IsOfCalls reports whether gRPC calls fail with a server error. Their HTTP status is 200.
 func (f Failure) IsOfCalls() bool { return f.Reason == outcome.ServerError.String() && f.Detail != "" }
 

@@ -50,7 +50,7 @@ func (v *view) causeOfFailure(f failures.Failure) string {
 		apps = append(apps, v.Listener.Apps(v.snap)...)
 	}
 	lost := slices.DeleteFunc(slices.Clone(apps), func(app string) bool { return v.apps()[app].Serving > 0 })
-	if pop := v.causeOfDown(lost...); pop != "" && f.ReachesNoBackend() {
+	if pop := v.causeOfDown(lost...); pop != "" && v.reachesNoBackend(f) {
 		return pop
 	}
 	for b := range v.snap.OfApp(apps...) {
@@ -62,6 +62,20 @@ func (v *view) causeOfFailure(f failures.Failure) string {
 		}
 	}
 	return ""
+}
+
+// reachesNoBackend reports whether the clients of a failure find no backend, cannot connect, or wait for one to come back.
+func (v *view) reachesNoBackend(f failures.Failure) bool {
+	if !f.IsOfWaits() {
+		return f.ReachesNoBackend()
+	}
+	shares := dispatch.Shares(v.snap, new(v.snap.Service(f.App)))
+	for app := range shares {
+		if !v.hasOnlyDownBackends(app) {
+			return false
+		}
+	}
+	return len(shares) > 0
 }
 
 // setCauses names the silent POP in the warnings about single backends behind it, which other POPs may have sent. If a

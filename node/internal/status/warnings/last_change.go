@@ -62,14 +62,15 @@ func lastChange(v *view, app string, t time.Time) (_ history.Change, later []his
 }
 
 // changeBefore cites the last change before the failures of an app's clients, and returns the undo that can repair them.
-// Each may be "". If clients reach no backend, only the warnings about backends cite a change, because they check that it fits.
+// Each may be "". If clients reach no backend, it cites only a switch to an app that has gone down right afterwards.
+// Package losses and lastChangeOfBackend find the other changes that can cause that.
 func changeBefore(v *view, f failures.Failure, hasOtherCause bool) (clause, undo string) {
-	if f.ReachesNoBackend() {
-		return "", ""
-	}
 	began := time.Unix(int64(f.Since), 0)
 	c, later, found := lastChange(v, f.App, began)
 	if !found {
+		return "", ""
+	}
+	if v.reachesNoBackend(f) && !isSwitchToDownApp(v, c, began) {
 		return "", ""
 	}
 	clause, canUndo := cite(c, began, later)
@@ -77,6 +78,16 @@ func changeBefore(v *view, f failures.Failure, hasOtherCause bool) (clause, undo
 		return clause, ""
 	}
 	return clause, repairingUndo(v, c, later)
+}
+
+// isSwitchToDownApp reports whether a change shortly before t has given more clients to an app that is down now.
+func isSwitchToDownApp(v *view, c history.Change, t time.Time) bool {
+	for app, gain := range movedShares(v.snap, c) {
+		if gain > 0 && v.hasOnlyDownBackends(app) {
+			return t.Sub(time.UnixMilli(c.At)) <= maxCheckDelay
+		}
+	}
+	return false
 }
 
 // lastChangeOfBackend cites the last change that can have failed a backend's checks, if it came shortly before t. Otherwise

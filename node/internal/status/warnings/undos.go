@@ -24,7 +24,10 @@ func undoCommand(ids ...string) string { return "edgeproxy undo " + shellescape.
 // clients to other apps, the command also undoes the later changes to the backends of the former apps, such as their drain.
 func repairingUndo(v *view, c history.Change, later []history.Change) string {
 	needed := map[string]bool{c.ID: true}
-	for _, app := range formerApps(v.snap, c) {
+	for app, gain := range movedShares(v.snap, c) {
+		if gain >= 0 {
+			continue
+		}
 		restoresBackends := false
 		for _, other := range later {
 			if changesBackendOf(v.snap, other, app) {
@@ -48,26 +51,27 @@ func repairingUndo(v *view, c history.Change, later []history.Change) string {
 	return undoCommand(ids...)
 }
 
-// formerApps returns the apps that would get more clients of a service without a change of its --to or its routes.
-func formerApps(snap *mesh.Snapshot, c history.Change) (apps []string) {
+// movedShares returns what each app has gained or lost by the --to and the routes of a change, as parts of dispatch.Shares.
+func movedShares(snap *mesh.Snapshot, c history.Change) map[string]int {
+	gains := map[string]int{}
 	for _, r := range c.Rows {
 		key, _ := r.Key.Any().(string)
 		table, app, option := schema.CutOptionID(key)
 		if r.Table != "options" || table != "services" || !slices.Contains(losses.Directions, option) {
 			continue
 		}
-		former := snap.Service(app)
-		current := dispatch.Shares(snap, new(former))
-		for _, cell := range r.Cells {
-			_ = mesh.Tables.Get(table).Option(option).Field.Read(&former, cell.Old.Any()) // the dry run warns of an invalid value
+		s := snap.Service(app)
+		for app, parts := range dispatch.Shares(snap, &s) {
+			gains[app] += parts
 		}
-		for app, parts := range dispatch.Shares(snap, &former) {
-			if parts > current[app] {
-				apps = append(apps, app)
-			}
+		for _, cell := range r.Cells {
+			_ = mesh.Tables.Get(table).Option(option).Field.Read(&s, cell.Old.Any()) // the dry run warns of an invalid value
+		}
+		for app, parts := range dispatch.Shares(snap, &s) {
+			gains[app] -= parts
 		}
 	}
-	return apps
+	return gains
 }
 
 // changesBackendOf reports whether a change has altered or removed a backend of an app. It ignores a backend that the change adds.

@@ -1,6 +1,7 @@
 package warnings
 
 import (
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -10,6 +11,8 @@ import (
 	"github.com/edgeproxy/edgeproxy/crdt/history"
 	"github.com/edgeproxy/edgeproxy/health/monitor"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/failures"
+	"github.com/edgeproxy/edgeproxy/proxy/outcome"
+	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
 
 func TestUndoIsLeftOutIfAnotherOfTheOutageContainsIt(t *testing.T) {
@@ -64,6 +67,72 @@ func TestBackendThatWentDownCitesItsLastChange(t *testing.T) {
 		}
 		if w := us.list()[0]; w.Text != text || w.Command != command {
 			t.Errorf("%s: got %+v", name, w)
+		}
+	}
+}
+
+func TestUndoOfASwitchRepairsOrIsNotOffered(t *testing.T) {
+	change := func(id string, second int64, rows ...history.Row) history.Change {
+		return history.Change{ID: id, At: 1e12 + second*1e3, Rows: rows, Complete: true}
+	}
+	ofBackend := func(id string, existed bool) history.Row {
+		return history.Row{Table: "backends", Key: crdt.TextValue(id), Existed: existed, Exists: true}
+	}
+	toNext := change("us:5", -9, history.Row{Table: "options", Key: crdt.TextValue("services/shop/send_to"),
+		Cells: []history.Cell{{Column: "value", New: crdt.TextValue("next")}}})
+	drain := change("us:6", 5, ofBackend("shop-1", true))
+	crash := func(reason outcome.Outcome) func(*fakePOP) {
+		return func(p *fakePOP) {
+			p.failing[0].Reason, p.apps = reason.String(), map[string]monitor.App{"next": {Down: []string{"next-1"}, DownBehind: []string{""}}}
+		}
+	}
+	tuning := []history.Change{change("us:5", -9, history.Row{Table: "services", Key: crdt.TextValue("shop")})}
+	for name, c := range map[string]struct {
+		changes     []history.Change
+		setUp       func(*fakePOP)
+		undo        string
+		isForgotten bool // the text names no change
+	}{
+		"a switch":                  {changes: []history.Change{toNext}, undo: "us:5"},
+		"then a drain":              {changes: []history.Change{drain, toNext}, undo: "us:6 us:5"},
+		"a drain before it fails":   {changes: []history.Change{change("us:6", -8, ofBackend("shop-1", true)), toNext}, undo: "us:6 us:5"},
+		"then a new former backend": {changes: []history.Change{change("us:6", 5, ofBackend("shop-1", false)), toNext}, undo: "us:5"},
+		"then another backend":      {changes: []history.Change{change("us:6", 5, ofBackend("next-1", true)), toNext}, undo: "us:5"},
+		"then too many changes":     {changes: append(slices.Repeat([]history.Change{drain}, 5), toNext)},
+		"the dry run warns":         {changes: []history.Change{toNext}, setUp: func(p *fakePOP) { p.undoWarns = true }},
+		"the former app is down": {changes: []history.Change{drain, toNext},
+			setUp: func(p *fakePOP) { p.verdicts = []route.HealthStatus{{Backend: "shop-1", Down: true}} }},
+		"a POP has died meanwhile": {changes: []history.Change{toNext}, setUp: func(p *fakePOP) {
+			p.third.Alive, p.third.Failed, p.lastHeard, p.rows.Pops = false, true, time.Unix(1e9, 0), [][]any{{"next-1", "za"}}
+		}},
+		"the new app crashes":        {changes: []history.Change{toNext}, setUp: crash(outcome.NoBackend), undo: "us:5"},
+		"a crash after other change": {changes: tuning, setUp: crash(outcome.ConnectFailed), isForgotten: true},
+		"clients wait after a crash": {changes: tuning, setUp: crash(outcome.Stuck), isForgotten: true},
+	} {
+		us, _ := twoPOPs()
+		us.addService("shop", ":80", "send_to", "next")
+		us.addBackend("shop-1", "shop")
+		us.addBackend("next-1", "next")
+		us.changes, us.failing = c.changes, []failures.Failure{{App: "shop", Reason: outcome.ServerError.String(), Since: 1e9}}
+		if c.setUp != nil {
+			c.setUp(us)
+		}
+		w := us.list()[0]
+		if _, undo, _ := strings.Cut(w.Command, "edgeproxy undo "); undo != c.undo || strings.Contains(w.Text, "us:5") == c.isForgotten {
+			t.Errorf("%s: got %+v", name, w)
+		}
+	}
+}
+
+func TestUndoIsTriedOnceForEachSnapshot(t *testing.T) {
+	us, _ := twoPOPs()
+	us.changes = []history.Change{{ID: "us:4", At: 1e12, Complete: true, Rows: []history.Row{{Table: "services", Key: crdt.TextValue("web")}}}}
+	us.failing = []failures.Failure{{App: "web", Since: 1e9}}
+	for snapshots := 1; snapshots <= 2; snapshots++ {
+		us.list()
+		us.tracker.List()
+		if len(us.tried) != snapshots {
+			t.Errorf("%d snapshots have had the dry runs %q", snapshots, us.tried)
 		}
 	}
 }
