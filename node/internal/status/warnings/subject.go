@@ -23,8 +23,8 @@ func Subject(w api.Warning, snap *mesh.Snapshot) string {
 // appSubject keeps apart what can last for weeks while clients are served: a fallback, a canary for testers, and a risk
 // of another kind. It would otherwise hide a new warning about the app.
 func appSubject(w api.Warning, snap *mesh.Snapshot) string {
-	canLastLong := !isAboutServing(w) || w.Help == "token-expires"
-	if canLastLong && w.Severity != outage {
+	isAboutOutage := isAboutServing(w) && w.Help != "token-expires"
+	if !isAboutOutage && w.Severity != outage {
 		return w.App + " (" + w.Help + ")"
 	}
 	s := snap.Service(snap.NamedBy[w.App])

@@ -40,6 +40,7 @@ type Tracker struct {
 	changed   atomic.Bool // see Signal
 	far       farRequests
 	atDefault listenerApps
+	dryRuns   dryRuns
 	tokens    agentTokens
 
 	mu      sync.Mutex
