@@ -81,3 +81,14 @@ func TestDatabaseIsNamedOnlyIfStrangersReachItByDefault(t *testing.T) {
 		}
 	}
 }
+
+func TestSharedCauseOfManyBackendsIsNamedOnce(t *testing.T) {
+	for last, want := range map[string]string{
+		"d (down)":    "a, b, c and 1 more (down)",
+		"d (expired)": "a (down), b (down), c (down) and 1 more",
+	} {
+		if got := namesWithCauses([]string{"a (down)", "b (down)", "c (down)", last}); got != want {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
