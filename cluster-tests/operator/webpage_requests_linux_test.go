@@ -42,7 +42,7 @@ func TestWebPageOfRequests(t *testing.T) {
 	waitForText(narrow, "requests", id[:8])
 	narrow.Eval(`document.querySelector('#requests button').click()`)
 	waitForText(narrow, "story", id)
-	narrow.WaitFor(`document.documentElement.scrollWidth + ' ' + (byID('sites').getBoundingClientRect().y > byID('map').getBoundingClientRect().y)`, "360 true")
+	narrow.WaitFor(`document.documentElement.scrollWidth + ' ' + (byID('sites').getBoundingClientRect().y < byID('map').getBoundingClientRect().y)`, "360 true")
 	narrow.SaveScreenshot("requests-narrow")
 
 	narrow.Eval(fmt.Sprintf(`sessionStorage.setItem('token', %q); location.reload()`, strings.TrimSpace(p.MustRun(t, "token", "add", "reader"))))
