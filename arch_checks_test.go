@@ -225,6 +225,26 @@ func TestAPOPReadsFilesThroughPackageDisk(t *testing.T) {
 	}
 }
 
+// Advice that reads the patch of a command never reaches a file. Package effects judges the resulting rows instead.
+func TestWarningsAndEffectsReadNoPatch(t *testing.T) {
+	patch := regexp.MustCompile(`\bapi\.\w*Patch\b`)
+	judges := patterns{"node/internal/status/warnings", "node/internal/admin/effects"}
+	for _, p := range packages(t) {
+		if !judges.has(p.name()) {
+			continue
+		}
+		for _, name := range p.GoFiles {
+			source, err := os.ReadFile(filepath.Join(p.Dir, name))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if found := patch.Find(source); found != nil {
+				t.Errorf("%s/%s reads an %s: compare the snapshots instead", p.name(), name, found)
+			}
+		}
+	}
+}
+
 // mayReadAllBackends has the files that do so for a request about all of them, or after a rare event.
 var mayReadAllBackends = []string{
 	"mesh/snapshot.go", "proxy/route/table.go", "health/monitor/assign.go", "node/internal/dns/relayed.go",

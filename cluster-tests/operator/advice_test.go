@@ -1,6 +1,9 @@
 package operator
 
 import (
+	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -24,6 +27,15 @@ func TestWarnsOfWhatWasNotMeant(t *testing.T) {
 	says("region uss has no POP", "backend", "add", "typo", "--region", "uss", "--addr", b.Addr.String())
 	says("edgeproxy backend drain", "backend", "set", "b", "--weight", "0")
 	says("", "backend", "set", "b", "--weight", "2")
+	for values, want := range map[string]string{
+		"region: eu, weight: 0": "weight 0 counts as 1", "region: ue": "region ue has no POP", "region: uss": "backend new counts as far", "region: eu-fra": "",
+	} {
+		file := filepath.Join(t.TempDir(), "mesh.yaml")
+		if err := os.WriteFile(file, fmt.Appendf(nil, "backends: {new: {addr: '%s', %s}}", b.Addr, values), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		says(want, "apply", file, "--dry-run")
+	}
 	p.SQL(t, "UPDATE backends SET weight=0 WHERE id='known'")
 	p.ExpectLog(t, "weight 0 counts as 1", "known")
 	says("weight 0 counts as 1", "status")

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/edgeproxy/edgeproxy/geo"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 	"github.com/edgeproxy/edgeproxy/node/internal/meshwide"
@@ -21,7 +22,9 @@ type state struct {
 	owners    func() map[entryPoint]string // the app that gets the clients of a place
 	atDefault func() []string              // the apps that the default listener serves, sorted
 	splits    func() []string              // those of its services that have --to or --fallback, even without backends
-	counted   map[string]backendCounts
+
+	counted      map[string]backendCounts
+	emptyRegions map[geo.Region]bool
 }
 
 type appState struct {
@@ -44,7 +47,7 @@ type backendCounts struct {
 }
 
 func newState(snap *mesh.Snapshot, change Change, pop POP) *state {
-	s := &state{Snapshot: snap, change: change, pop: pop, counted: map[string]backendCounts{}}
+	s := &state{Snapshot: snap, change: change, pop: pop, counted: map[string]backendCounts{}, emptyRegions: map[geo.Region]bool{}}
 	s.denials = meshwide.NewDenials(snap.ClientRules, pop.Now)
 	s.owners, s.splits = sync.OnceValue(s.findOwners), sync.OnceValue(s.findSplits)
 	s.atDefault = sync.OnceValue(func() []string {

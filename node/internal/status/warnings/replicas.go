@@ -45,10 +45,3 @@ func setCommand(snap *mesh.Snapshot, id string) string {
 	}
 	return "edgeproxy backend set " + shellescape.Quote(id)
 }
-
-// replacesReplica reports whether a row has the id of another row's replica.
-func replacesReplica(snap *mesh.Snapshot, id string) bool {
-	row, _, _ := mesh.ParseReplicaID(id)
-	b, ok := mesh.SampleBackend(snap, row)
-	return ok && b.Spread
-}

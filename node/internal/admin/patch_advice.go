@@ -1,4 +1,4 @@
-package warnings
+package admin
 
 import (
 	"fmt"
@@ -7,11 +7,15 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
+	"github.com/edgeproxy/edgeproxy/mesh/schema"
 )
 
-// StatelessConflicts returns a warning if a change with --stateless leaves a service with sticky sessions, or if one with
+// This file has the advice about the words of a command, which the rows do not keep. Advice that follows from the rows
+// belongs to package effects, so that files and undo get it too.
+
+// statelessConflicts returns a warning if a change with --stateless leaves a service with sticky sessions, or if one with
 // --stateless=false leaves it with the --retry of a site.
-func StatelessConflicts(snap *mesh.Snapshot, app string, set api.ServicePatch) []string {
+func statelessConflicts(snap *mesh.Snapshot, app string, set api.ServicePatch) []string {
 	if set.Stateless == nil {
 		return nil
 	}
@@ -37,8 +41,8 @@ func StatelessConflicts(snap *mesh.Snapshot, app string, set api.ServicePatch) [
 		"if the app needs none: %s", app, command)}
 }
 
-// StatelessInVain returns a note if a change with --stateless has no effect, or could not set --retry.
-func StatelessInVain(snap *mesh.Snapshot, app string, set api.ServicePatch) []string {
+// statelessInVain returns a note if a change with --stateless has no effect, or could not set --retry.
+func statelessInVain(snap *mesh.Snapshot, app string, set api.ServicePatch) []string {
 	if set.Stateless == nil || !*set.Stateless {
 		return nil
 	}
@@ -52,4 +56,31 @@ func StatelessInVain(snap *mesh.Snapshot, app string, set api.ServicePatch) []st
 		return nil
 	}
 	return []string{fmt.Sprintf("service %s does not read HTTP, so --stateless sets no --retry; give it again if you add --http or a route to the app", app)}
+}
+
+// switchesThatStayOn returns a warning for each switch that a patch turns off, but that the app still gets from a site.
+func switchesThatStayOn(snap *mesh.Snapshot, app string, set api.ServicePatch) (all []string) {
+	given := schema.Given(set)
+	for _, site := range dispatch.RoutedFrom(snap, app) {
+		way := dispatch.To(snap, new(snap.Service(site)), app)
+		for _, s := range way.Settings() {
+			if s.Value == true && given[s.Key()] == false && way.Target.HTTP != "" {
+				all = append(all, fmt.Sprintf("--%s stays on for the requests from %s: only a target without --http can turn it off", s.Flag, site))
+			}
+		}
+	}
+	return all
+}
+
+// replicaAdvice returns a warning if a patch enables a row that has the id of another row's replica.
+func replicaAdvice(snap *mesh.Snapshot, id string, set api.Patch) []string {
+	if set.Healthy == nil || !*set.Healthy {
+		return nil
+	}
+	row, _, _ := mesh.ParseReplicaID(id)
+	if b, ok := mesh.SampleBackend(snap, row); !ok || !b.Spread {
+		return nil
+	}
+	return []string{"this row replaces a replica, so it has its own limits and does not follow DNS; " +
+		"to put the replica back, run: edgeproxy backend remove " + shellescape.Quote(id)}
 }
