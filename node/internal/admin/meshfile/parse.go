@@ -226,7 +226,7 @@ func (s *section) set(e *entry, key, value *yaml.Node) error {
 	if name == disabledKey && text != "" {
 		e.values[c.Key()] = c.normal(e.values[c.Key()] == off)
 	}
-	if n, _ := strconv.ParseFloat(text, 64); n != 0 && slices.Contains(needUnits, name) {
+	if n, _ := strconv.ParseFloat(text, 64); n != 0 && c.NeedsUnit && name == c.flagKey() {
 		return fmt.Errorf("%.64s needs a unit, as in 500ms, 90s or 10m", text)
 	}
 	return nil
@@ -241,9 +241,6 @@ func splitAddr(addr string) (host, port string, err error) {
 	host, number, err := mesh.SplitEndpoint(addr)
 	return host, strconv.FormatInt(number, 10), err
 }
-
-// needUnits are the times whose flags take no bare number.
-var needUnits = []string{"connect_timeout", "idle_timeout", "keep_alive"}
 
 // withUnderscores returns the usual spelling of a key that has hyphens, as its flag does.
 func withUnderscores(key string) string { return strings.ReplaceAll(key, "-", "_") }
