@@ -9,7 +9,9 @@ package force
 
 import (
 	"context"
+	"regexp"
 	"slices"
+	"strings"
 	"sync"
 )
 
@@ -34,9 +36,24 @@ func (f Flag) Lift(refusal error) error {
 		return refusal
 	}
 	if f.notes != nil {
-		f.notes.add("--force overrides this refusal: " + refusal.Error())
+		for _, cause := range causes(refusal) {
+			f.notes.add("--force overrides this refusal: " + cause)
+		}
 	}
 	return nil
+}
+
+// remedy matches the end of a refusal, from the clause that names the flag or introduces a list.
+var remedy = regexp.MustCompile(`[;:] [^;:]*(--force.*|:$)`)
+
+// causes returns the lines of a refusal without the advice to use the flag, and without a list of remedies.
+func causes(refusal error) (all []string) {
+	for line := range strings.SplitSeq(refusal.Error(), "\n") {
+		if !strings.HasPrefix(line, "* ") {
+			all = append(all, remedy.ReplaceAllString(line, ""))
+		}
+	}
+	return all
 }
 
 // WithReport returns a context whose flags call report once for each refusal that they lift.

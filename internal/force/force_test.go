@@ -3,6 +3,7 @@ package force_test
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -26,5 +27,21 @@ func TestLiftReportsEachRefusalOnce(t *testing.T) {
 	}
 	if len(notes) != 51 || !strings.Contains(notes[50], "further refusals") {
 		t.Errorf("%d notes, the last is %q", len(notes), notes[len(notes)-1])
+	}
+}
+
+func TestANoteHasTheCauseWithoutTheAdviceToForce(t *testing.T) {
+	var notes []string
+	flag := force.New(force.WithReport(t.Context(), func(note string) {
+		notes = append(notes, strings.TrimPrefix(note, "--force overrides this refusal: "))
+	}), true)
+	_ = flag.Lift(errors.Join(
+		errors.New("Redis may ask for no password; choose one:\n* serve only local programs\n* add --force"),
+		errors.New("POP us is absent: wait until it is back, or use --force"),
+		errors.New("the socket is not allowed: add it to socket_roots"),
+	))
+	want := []string{"Redis may ask for no password", "POP us is absent", "the socket is not allowed: add it to socket_roots"}
+	if !slices.Equal(notes, want) {
+		t.Errorf("got %q, want %q", notes, want)
 	}
 }
