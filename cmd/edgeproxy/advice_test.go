@@ -45,6 +45,7 @@ func TestAFileGetsTheAdviceOfACommand(t *testing.T) {
 		{"service set shop --affinity-key query:room --affinity-ttl 0", "", ""},
 		{"service set plain --affinity-ttl 60", "", "--affinity-ttl has no effect at the default listener.* plain .*"},
 		{"service set plain --affinity-key address", "", "--affinity-key has no effect at the default listener.* plain .*"},
+		{"service set plain --http --mode tcp", "", "--http has no effect at the default listener, which relays TCP.*"},
 		{"service set shop --fallback shpo", `shop: app shpo has no backends.*did you mean shop\?`, ""},
 	} {
 		t.Run(c.command, func(t *testing.T) {

@@ -66,8 +66,8 @@ func TestCompare(t *testing.T) {
 		"a weight":                         {"app: web,", "app: web, weight: 2,", "", ""},
 		"regional queues without a limit":  {"web: {", "web: {regional_queues: true, ", "web: --regional-queues has no effect because no backend has a hard limit; .*", ""},
 		"regional queues with a limit":     {"web: {", "web: {regional_queues: true, hard_limit: 4, ", "", ""},
-		"a new name":                       {"b.example", "b.example, c.example", "", "app web is now open at c.example:443"},
-		"a wildcard takes over":            {"a.example, b.example", "*.example", "", `app web is now open at \*.example:443`},
+		"a new name":                       {"b.example", "b.example, c.example", "", "app web is now open at c.example:443, unless a rule denies the client"},
+		"a wildcard takes over":            {"a.example, b.example", "*.example", "", `app web is now open at \*.example:443, unless a rule denies the client`},
 		"a name is lost":                   {", b.example", "", "clients no longer reach app web at b.example:443", ""},
 		"the other backend is down":        {"web-1: {", "web-1: {draining: true, ", `clients of the path / of web are not served: app "web" has no backend that can serve.*`, ""},
 		"a target loses its backend":       {"api-1: {", "api-1: {healthy: false, ", `clients of the path / of shop .*\nclients of the path /api of web are not served: app "api" .*`, ""},
@@ -76,7 +76,7 @@ func TestCompare(t *testing.T) {
 		"an allow ends below":              {"/api:", "/admin/x: {allow: off}, /api:", "the path /admin/x of web is now open to everyone.*", ""},
 		"an allow is only for one host":    {"/admin:", "a.example/admin:", "the path /admin of web is now open to everyone.*", ".* stays open at b.example;.*"},
 		"a path is closed":                 {"/api:", "/m: {status: 404}, /api:", "", "the path /m of web now answers 404"},
-		"an app leaves loopback":           {"127.0.0.1:5432", ":5432", "app db is now open at :5432", ""},
+		"an app leaves loopback":           {"127.0.0.1:5432", ":5432", "app db is now open at :5432, unless a rule denies the client", ""},
 		"a rule holds at port 8080":        {`listen: "127.0.0.1:5432"`, "", "clients no longer reach app db .*\napp db is now open at the default listener.*", ""},
 		"a rule locks the app out":         {"clients: BR, app: db", "clients: all, action: deny}, {clients: DE, action: allow}, {clients: BR, app: db", "every app .* now refuses all clients .*\n(.*\n)?the rule that denies all at every app also refuses .* 127.0.0.1:5432, the listener of app db.*", "(?s).*"},
 		"a rule opens a closed app":        {"clients: BR,", "clients: DE, action: allow}, {clients: 127.0.0.1, action: allow}, {clients: all,", "app db now refuses all clients .*\napp db denies all clients, but a rule without --app opens it to DE.*\napp staging .*", "(?s).*"},
@@ -256,7 +256,7 @@ func TestFirstAppTakesAnAddressThatTwoWant(t *testing.T) {
 	if !matches("app staging is not served at :8001: .* used by app shop.*", r.Warnings) || !slices.Contains(r.Notes, "clients no longer reach app staging at :8001") {
 		t.Errorf("the conflict begins: got %q", r)
 	}
-	if r = effects.Compare(effects.Change{Before: both, After: apart}, pop); !slices.Contains(r.Notes, "app staging is now open at :8001") {
+	if r = effects.Compare(effects.Change{Before: both, After: apart}, pop); !slices.Contains(r.Notes, "app staging is now open at :8001, unless a rule denies the client") {
 		t.Errorf("the conflict ends: got %q", r)
 	}
 }
@@ -307,7 +307,7 @@ backends: {a: {app: db, region: eu, addr: 192.0.2.1:5432}, b: {app: db, region: 
 	pop.IsDown = func(b *mesh.Backend) bool { return b.Addr == standby.Addr && *b.Check == *standby.Check }
 	for _, c := range []struct{ old, new, notes string }{
 		{"/master", "/primary", ""},
-		{"192.0.2.2", "192.0.2.3", ".* while several backends of db pass the check for a primary"},
+		{"192.0.2.2", "192.0.2.3", ".* get no backend if several backends of db pass the check for a primary"},
 	} {
 		r := effects.Compare(effects.Change{Before: before, After: snapshotOf(t, strings.Replace(file, c.old, c.new, 1))}, pop)
 		if r.Warnings != nil || !matches(c.notes, r.Notes) {

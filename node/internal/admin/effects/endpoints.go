@@ -77,7 +77,7 @@ func (s *state) hidesClients(app string) bool {
 // noteHiddenClients adds a note when the clients of a service begin to look local.
 func (c *comparison) noteHiddenClients(app string) {
 	if c.after.hidesClients(app) && !c.before.hidesClients(app) {
-		c.say(false, "a loopback backend sees all clients of %s as local, and may trust them, as Postfix does for relaying; "+
-			"turn that trust off, or use --proxy-protocol if the server supports it", subject(app))
+		c.say(false, "a loopback backend sees all clients of %s as local, and may trust them; "+
+			"if it does, turn that trust off, or use --proxy-protocol if the server supports it", subject(app))
 	}
 }

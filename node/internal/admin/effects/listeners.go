@@ -8,6 +8,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/netx"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
+	"github.com/edgeproxy/edgeproxy/mesh/httproute"
 )
 
 // entryPoint is where clients connect to reach an app.
@@ -100,7 +101,7 @@ func (c *comparison) compareListeners(app string) {
 		backends, _ := c.before.count(append(c.before.appsBehind(app), app)...)
 		opens := c.before.Closed[app] != "" || backends > 0 && (joinsDefault || leavesLoopback)
 		if opens || !c.NamesPlaces || was.hasService {
-			c.say(opens, "%s is now open at %s", subject(app), join(gained)) // expose hides the note by these words
+			c.say(opens, "%s is now open at %s%s", subject(app), join(gained), c.after.remainingGuard(app)) // expose hides the note by these words
 		}
 	}
 	isNew := was.backends == 0 || !c.before.pop.Listener.Omits(c.Before, app)
@@ -121,6 +122,21 @@ func (c *comparison) compareListeners(app string) {
 			c.say(wasClosed, "app %s is now open to the clients of the service %s", other, app)
 		}
 	}
+}
+
+// remainingGuard returns the end of a sentence that calls an app open, or "" if every client gets in.
+func (s *state) remainingGuard(app string) string {
+	denies := func(r mesh.ClientRule) bool {
+		isInForce := r.Until.IsZero() || s.pop.Now.Before(r.Until)
+		return !r.Allow && isInForce && (r.App == "" || r.App == app)
+	}
+	switch {
+	case slices.ContainsFunc(s.ClientRules, denies):
+		return ", unless a rule denies the client"
+	case slices.ContainsFunc(s.Service(app).Routes, func(r httproute.Route) bool { return r.Has(httproute.Closes) }):
+		return ", unless a route denies the request"
+	}
+	return ""
 }
 
 // noteStillAtDefault says that an app stays at the default listener although its service is removed.

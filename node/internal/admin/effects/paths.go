@@ -22,6 +22,9 @@ type outcome struct {
 	missing  string // the app without backends, if that is the failure
 	fallback string // the app that serves them, if only the fallback can
 	caveat   string // when they are not served, if the rows cannot tell
+	fault    string // why a POP does not serve them, although the rows are right
+
+	awaitsBackend bool // the missing backend is no mistake yet
 }
 
 // comparePaths reports the paths of an app's service whose clients have another outcome.
@@ -51,8 +54,16 @@ func (c *comparison) comparePaths(app string) {
 		if !isNew {
 			from = c.before.outcome(&old, was)
 		}
+		similar := ""
 		if to.missing != "" && to.missing != app && to.failure != from.failure {
-			to.remedy += c.reportMissing(to.missing)
+			similar = c.reportMissing(to.missing)
+			to.remedy += similar
+		}
+		hadNoClients := isNew || from.missing != ""
+		lacksBackend := to.missing != "" || to.fallback != ""
+		to.awaitsBackend = c.IsStep && lacksBackend && hadNoClients && similar == ""
+		if from.failure != "" && to.failure == "" {
+			to.fault = c.lastingFault(&old, &now)
 		}
 		if from.app != to.app && c.before.isOnlyLoginServer(&old, to.app) {
 			from.guard = httproute.Guard{} // it has protected another app, and login pages must be open
@@ -82,6 +93,21 @@ func (c *comparison) comparePaths(app string) {
 	}
 	c.noteOpenStreams(app, "keep their old login", withdrawn)
 	c.noteOpenHosts(&old, &now, newTable)
+}
+
+// lastingFault returns a fault by which a POP serves no name of a service, or "". A change of the service's listeners
+// or certificate may mend it.
+func (c *comparison) lastingFault(old, now *mesh.Service) string {
+	listensAlike := old.Mode == now.Mode && old.Cert == now.Cert && slices.Equal(old.Listen, now.Listen) && slices.Equal(old.SNI, now.SNI)
+	if !listensAlike || c.after.pop.Faults == nil {
+		return ""
+	}
+	for _, f := range c.after.pop.Faults() {
+		if f.App == now.App && f.Listen != "" && !f.Partial && f.Kind != mesh.FaultOrderPending {
+			return f.String()
+		}
+	}
+	return ""
 }
 
 // noteOpenStreams adds a note with the commands that end a site's streams to some apps, if there are any apps.
@@ -206,11 +232,13 @@ type effect struct {
 func differences(from, to outcome, losesRoute bool) (all []effect) {
 	switch {
 	case to.failure != "" && to.failure != from.failure:
-		all = append(all, effect{true, "clients of ", strings.TrimSuffix(fmt.Sprintf(" are not served: %s; %s", to.failure, to.remedy), "; ")})
+		all = append(all, effect{!to.awaitsBackend, "clients of ", strings.TrimSuffix(fmt.Sprintf(" are not served: %s; %s", to.failure, to.remedy), "; ")})
 	case to.fallback != "" && to.fallback != from.fallback:
-		all = append(all, effect{from.failure == "", "clients of ", " are served now only by the fallback " + to.fallback + ": no other backend is usable"})
+		all = append(all, effect{from.failure == "" && !to.awaitsBackend, "clients of ", " are served now only by the fallback " + to.fallback + ": no other backend is usable"})
 	case to.caveat != "" && to.caveat != from.caveat:
-		all = append(all, effect{false, "clients of ", " are not served while " + to.caveat})
+		all = append(all, effect{false, "clients of ", " get no backend if " + to.caveat})
+	case to.fault != "":
+		all = append(all, effect{false, "clients of ", " still fail: " + to.fault})
 	case to.failure == "" && (from.failure != "" || to.fallback != from.fallback || to.caveat != from.caveat):
 		all = append(all, effect{false, "clients of ", " are served now"})
 	}

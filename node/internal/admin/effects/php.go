@@ -26,7 +26,11 @@ func (c *comparison) compareOpenedPaths(s *mesh.Service, oldTable, newTable *htt
 		}
 		old, now := oldTable.Match(r.Host, r.Path), newTable.Match(r.Host, r.Path)
 		isNew := now.Opened() != "" && now.Opened() != old.Opened()
-		if isNew && c.after.runsPHP(cmp.Or(now.To, s.App)) {
+		switch {
+		case !isNew || !c.after.runsPHP(cmp.Or(now.To, s.App)):
+		case now.FrontScript() != "": // a missing path gets that script, or 403 if the client may not request it
+			c.say(false, "%s: if %s is on disk, its scripts run; for uploads, give *.php below it --status 404", s.App, r.Pattern)
+		default:
 			c.say(false, "%s: if %s is on disk, missing files there get 404, but its scripts run; "+
 				"for uploads, give *.php below it --status 404", s.App, r.Pattern)
 			c.say(false, "%s: if %s is not on disk, it runs the whole PHP app, "+

@@ -105,15 +105,18 @@ func TestMistakesOfAReplaysTarget(t *testing.T) {
 		{":82", "restrict_replay_from tenants http 1.1 replay 1", "names this service itself"},
 		{"", "restrict_replay_from www http h2c access_log 1", ""},
 		{"", "restrict_replay_from www queue_timeout_secs 300", "--queue-timeout has no effect on replays; set it on www"},
-		{"", "restrict_replay_from www http 1.1 cache 1", "--cache has no effect on replays }"},
+		{"", "restrict_replay_from www http 1.1 cache 1", "--cache has no effect on replays\n"},
 		{":82", "restrict_replay_from www queue_timeout_secs 300", ""},
 	} {
 		var p fakePOP
 		p.addService("www", ":80", "http", "1.1", "replay", "1", "send_to", "router=100")
 		p.addService("router", ":81", "http", "1.1", "replay", "1")
 		p.addService("tenants", c.listen, strings.Fields(c.options)...)
-		got := PolicyMistakes(mesh.NewSnapshot(mesh.POP{}, p.rows, nil), "tenants")
-		if (got == nil) != (c.want == "") || !strings.Contains(fmt.Sprint(got), c.want) {
+		got := ""
+		for _, m := range PolicyMistakes(mesh.NewSnapshot(mesh.POP{}, p.rows, nil), "tenants") {
+			got += m.Text + "\n"
+		}
+		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
 			t.Errorf("with %s: %v, want %q", c.options, got, c.want)
 		}
 	}
