@@ -43,3 +43,26 @@ func TestWarnsOfWhatWasNotMeant(t *testing.T) {
 	says("8.8.8.8 (US, region us) is refused by this POP's deny_clients", "explain", "8.8.8.8")
 	says("73.5.1.8 (US, region us) goes to b", "explain", "73.5.1.8")
 }
+
+func TestBackendSetWaitsForTheNewAddressAndNamesItsUndo(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	blue, green := harness.StartBackend(t, "blue", "us"), harness.StartBackend(t, "green", "us")
+	p := harness.StartPOP(t, []harness.Row{blue.Row()}, "EDGEPROXY_REGION=us", "EDGEPROXY_HEALTH_CHECK=tcp interval=1s")
+	code, out, errs := p.Run(t, "backend", "set", "blue", "--addr", harness.FreeAddress(t), "--wait", "500ms")
+	_, undo, hasUndo := strings.Cut(strings.TrimSpace(out), "to undo this change: edgeproxy ")
+	if code != 1 || !hasUndo || !strings.Contains(errs, "is not up after") {
+		t.Fatalf("a dead port: exit code %d, %q and %q", code, out, errs)
+	}
+	p.MustRun(t, append(strings.Fields(undo), "--yes")...)
+	harness.ExpectOutput(t, p, "backend list", blue.Addr.String())
+
+	toGreen := []string{"backend", "set", "blue", "--addr", green.Addr.String(), "--wait", "60s"}
+	harness.ExpectWords(t, p.MustRun(t, toGreen...), "to undo this change")
+	if out := p.MustRun(t, toGreen...); strings.Contains(out, "undo") {
+		t.Errorf("a command that changes nothing offers an undo: %s", out)
+	}
+
+	p.MustRun(t, "backend", "add", "spare", "--region", "us", "--addr", blue.Addr.String())
+	p.MustRun(t, "backend", "drain", "spare")
+	harness.ExpectOutput(t, p, "status", "1 up, 1 draining")
+}

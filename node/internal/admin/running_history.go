@@ -30,25 +30,45 @@ func (r *Running) Undo(ctx context.Context, u api.Undo) (api.Undone, error) {
 const meshTimeSlack = time.Second
 
 // Apply implements api.POP. It returns when the change holds for new connections to this POP.
-// The reply has no change ID if the history cannot be read, or if the author makes another change at the same time.
 func (r *Running) Apply(ctx context.Context, file []byte, opts api.ApplyOptions) (api.Applied, error) {
 	defer r.Parts.Listeners.CatchUp(ctx)
 	if opts.DryRun {
 		return r.Admin.Apply(ctx, file, opts)
 	}
-	since := r.cfg.Now().Add(-meshTimeSlack)
-	earlier, historyErr := r.ownChangesSince(ctx, since)
+	changeID := r.watchHistory(ctx)
 	applied, err := r.Admin.Apply(ctx, file, opts)
-	hasWritten := err == nil && !applied.Refused && len(applied.Differences) > 0
-	if !hasWritten || historyErr != nil {
-		return applied, err
+	if hasWritten := err == nil && !applied.Refused && len(applied.Differences) > 0; hasWritten {
+		applied.Change = changeID()
 	}
-	all, historyErr := r.ownChangesSince(ctx, since)
-	added := slices.DeleteFunc(all, func(id string) bool { return slices.Contains(earlier, id) })
-	if historyErr == nil && len(added) == 1 {
-		applied.Change = added[0]
+	return applied, err
+}
+
+// UpdateBackend implements api.POP. It adds the ID of the change.
+func (r *Running) UpdateBackend(ctx context.Context, id string, set api.Patch) (api.Backend, error) {
+	changeID := r.watchHistory(ctx)
+	b, err := r.Admin.UpdateBackend(ctx, id, set)
+	if err == nil {
+		b.Change = changeID()
 	}
-	return applied, nil
+	return b, err
+}
+
+// watchHistory is called before a change. The function that it returns is called after it, and returns the change's ID.
+// That is "" if nothing has changed, if the history cannot be read, or if the author makes another change at the same time.
+func (r *Running) watchHistory(ctx context.Context) (changeID func() string) {
+	since := r.cfg.Now().Add(-meshTimeSlack)
+	earlier, earlierErr := r.ownChangesSince(ctx, since)
+	return func() string {
+		if earlierErr != nil {
+			return ""
+		}
+		all, err := r.ownChangesSince(ctx, since)
+		added := slices.DeleteFunc(all, func(id string) bool { return slices.Contains(earlier, id) })
+		if err != nil || len(added) != 1 {
+			return ""
+		}
+		return added[0]
+	}
 }
 
 // ownChangesSince returns the IDs of the changes that the author in ctx has made at this POP since a mesh time.
