@@ -91,7 +91,7 @@ func (c *cli) printCorrection(succeeded bool) {
 	if c.correction == nil {
 		return
 	}
-	for _, line := range c.correction.advice(&shellWriter{withSudo: c.env("SUDO_USER") != ""}, succeeded) {
+	for _, line := range c.correction.advice(&shellWriter{}, succeeded) {
 		c.printStderr(line)
 	}
 	c.correction = nil

@@ -161,7 +161,7 @@ func check(c *cli, cmd *cobra.Command) (err error) {
 		if w.Command == "edgeproxy check" {
 			continue // it is about the lines above
 		}
-		if _, err := fmt.Fprintln(c.stdout, printable("warning: "+w.String())); err != nil {
+		if _, err := fmt.Fprintln(c.stdout, c.withSudo(printable("warning: "+w.String()))); err != nil {
 			return err
 		}
 	}

@@ -87,15 +87,11 @@ func (l typedCommand) mayBeSecret(i int) bool {
 // shellWriter formats commands for a POSIX shell. A value that it must not or cannot print becomes a variable, without
 // which the shell refuses the command. A placeholder such as *** would be stored as the password.
 type shellWriter struct {
-	withSudo bool
-	hidden   []typedWord // the values of HIDDEN_1, HIDDEN_2 …
+	hidden []typedWord // the values of HIDDEN_1, HIDDEN_2 …
 }
 
 func (s *shellWriter) format(l typedCommand) string {
 	text := "edgeproxy " + l.name
-	if s.withSudo {
-		text = "sudo " + text
-	}
 	for i, w := range l.words {
 		text += " " + w.flag + w.separator
 		switch isSwitch := w.flag != "" && w.separator == ""; {

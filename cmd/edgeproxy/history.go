@@ -103,11 +103,12 @@ to get the first change back. Tokens are never restored.` + runningHelp,
 		Args: checkArgs(`a CHANGE from "edgeproxy history"...`),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
-				done, err := pop.Undo(ctx, api.Undo{Changes: args, Write: write, Force: force})
+				undo := api.Undo{Changes: args, Write: write, Force: force}
+				done, err := pop.Undo(ctx, undo)
 				if err != nil {
 					return err
 				}
-				err = c.printResult(done, func() error { return c.printUndone(done, args, write) })
+				err = c.printResult(done, func() error { return c.printUndone(done, undo) })
 				if err == nil && write && done.Rows == 0 {
 					return errors.New(`nothing was undone; to see whether the rows were changed again, run "edgeproxy history"`)
 				}
@@ -122,7 +123,7 @@ to get the first change back. Tokens are never restored.` + runningHelp,
 }
 
 // printUndone prints what an undo has written, or would write.
-func (c *cli) printUndone(done api.Undone, changes []string, write bool) error {
+func (c *cli) printUndone(done api.Undone, undo api.Undo) error {
 	lines := describeCells(done.Cells, done.Rows, false, true)
 	for i, s := range done.Skipped {
 		if more := len(done.Skipped) - i; i == maxLines && more > 1 {
@@ -139,7 +140,7 @@ func (c *cli) printUndone(done api.Undone, changes []string, write bool) error {
 		}
 		lines = append(lines, line)
 	}
-	if !write && len(done.Warnings)+len(done.Notes) > 0 { // the POP words them as if the change were made
+	if !undo.Write && len(done.Warnings)+len(done.Notes) > 0 { // the POP words them as if the change were made
 		c.printStderr("nothing has changed yet; the warnings and notes describe the mesh after --yes")
 	}
 	c.printWarnings(done.Warnings)
@@ -147,10 +148,12 @@ func (c *cli) printUndone(done api.Undone, changes []string, write bool) error {
 	switch {
 	case done.Rows == 0:
 		lines = append(lines, "nothing to write")
-	case write:
+	case undo.Write:
 		lines = append(lines, fmt.Sprintf("written as %s", done.Change))
+	case undo.Force:
+		lines = append(lines, "to write this: edgeproxy undo "+strings.Join(undo.Changes, " ")+" --force --yes")
 	default:
-		lines = append(lines, "to write this: edgeproxy undo "+strings.Join(changes, " ")+" --yes")
+		lines = append(lines, "to write this: edgeproxy undo "+strings.Join(undo.Changes, " ")+" --yes")
 	}
 	return c.printLines(lines)
 }
@@ -181,7 +184,7 @@ func (c *cli) printLines(lines []string) error {
 	for _, line := range lines {
 		b.WriteString(printable(line) + "\n")
 	}
-	return c.print(b.String())
+	return c.print(c.withSudo(b.String()))
 }
 
 // Limits of what is printed of a change.
