@@ -94,6 +94,7 @@ var guideMachines = []struct{ name, addr string }{{"eu", "203.0.113.10"}, {"us",
 // The prompt names the machine: eu$, us$ or ap$; $ is eu. A command without output on the page must
 // succeed at once. One with output is repeated until it succeeds and prints each of these lines, in which
 // "..." and "…" match any text. Blocks of other languages, such as sh, are not run.
+// A command must print no warning that the page does not show.
 func TestGuides(t *testing.T) {
 	needs.Declare(t, needs.Root, needs.Systemd, needs.Debian("chromium", "sqlite3"))
 	for page, g := range allGuides(t) {
@@ -299,9 +300,13 @@ func (s *guideStage) try(step harness.GuideStep) error {
 		return fmt.Errorf("%w\n%s", err, out)
 	}
 	s.token = cmp.Or(joinToken.FindString(out), s.token)
-	var want []string
-	for _, line := range step.Output {
-		want = append(want, s.addrs.Replace(line))
+	step.Output = slices.Clone(step.Output)
+	for i, line := range step.Output {
+		step.Output[i] = s.addrs.Replace(line)
 	}
-	return harness.CheckOutput(out, want)
+	isOnAPage := strings.HasPrefix(step.Place, "docs/")
+	if err := step.CheckWarnings(out); err != nil && isOnAPage {
+		s.t.Fatal(err)
+	}
+	return harness.CheckOutput(out, step.Output)
 }

@@ -43,6 +43,9 @@ func TestJoinByASeedAddress(t *testing.T) {
 			if err != nil {
 				t.Fatalf("%s: %v", step.Place, err)
 			}
+			if err := step.CheckWarnings(out); err != nil {
+				t.Fatal(err)
+			}
 			return harness.CheckOutput(out, step.Output)
 		})
 	}

@@ -87,7 +87,7 @@ func (r *guideReader) follow(section string) {
 	for _, step := range harness.ReadSteps(r.t, loginsGuide, section) {
 		r.t.Logf("%s: %s", step.Place, step.Command)
 		if len(step.Output) == 0 {
-			mustRun(r.t, r.shell(step.Command))
+			expectShownWarnings(r.t, step, mustRun(r.t, r.shell(step.Command)))
 			continue
 		}
 		harness.Eventually(r.t, harness.WaitTimeout, func() error {
@@ -95,6 +95,7 @@ func (r *guideReader) follow(section string) {
 			if err != nil {
 				return fmt.Errorf("%w\n%s", err, out)
 			}
+			expectShownWarnings(r.t, step, string(out))
 			return harness.CheckOutput(string(out), step.Output)
 		})
 	}

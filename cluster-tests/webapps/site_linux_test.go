@@ -173,6 +173,14 @@ func mustRun(t *testing.T, cmd *exec.Cmd) string {
 	return string(out)
 }
 
+// expectShownWarnings ends the test if a step of a guide has printed a warning that the page does not show.
+func expectShownWarnings(t *testing.T, step harness.GuideStep, out string) {
+	t.Helper()
+	if err := step.CheckWarnings(out); err != nil {
+		t.Fatal(err)
+	}
+}
+
 // startApp starts a server, and waits until it listens at addr.
 func startApp(t *testing.T, addr string, command ...string) (*os.Process, *harness.LogBuffer) {
 	t.Helper()

@@ -174,7 +174,9 @@ func (m *jobMesh) follow(steps []harness.GuideStep) {
 		harness.Eventually(m.t, harness.WaitTimeout, func() error {
 			cmd := m.shell(pop, strings.Replace(step.Command, "sudo edgeproxy", harness.Binary, 1))
 			cmd.Env = m.pops[pop].Env
-			return harness.CheckOutput(mustRun(m.t, cmd), step.Output)
+			out := mustRun(m.t, cmd)
+			expectShownWarnings(m.t, step, out)
+			return harness.CheckOutput(out, step.Output)
 		})
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -75,6 +76,22 @@ func CheckOutput(out string, lines []string) error {
 		pattern := anyText.ReplaceAllString(regexp.QuoteMeta(whiteSpace.ReplaceAllString(line, " ")), ".*")
 		if !regexp.MustCompile(`(^| )` + pattern + `( |$)`).MatchString(whiteSpace.ReplaceAllString(out, " ")) {
 			return fmt.Errorf("the output lacks %q:\n%s", line, out)
+		}
+	}
+	return nil
+}
+
+var warningLine = regexp.MustCompile(`(?m)^(edgeproxy: )?warning: .*`)
+
+// CheckWarnings returns an error if out has a warning of edgeproxy that the page does not show for this step.
+// A caller must not repeat the step after such an error, because a command warns only of what is new.
+func (s GuideStep) CheckWarnings(out string) error {
+	for _, warning := range warningLine.FindAllString(out, -1) {
+		shows := func(line string) bool {
+			return strings.Contains(line, "warning: ") && CheckOutput(warning, []string{line}) == nil
+		}
+		if !slices.ContainsFunc(s.Output, shows) {
+			return fmt.Errorf("%s: the page does not show this warning:\n%s", s.Place, warning)
 		}
 	}
 	return nil
