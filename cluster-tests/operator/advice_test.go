@@ -34,7 +34,7 @@ func TestWarnsOfWhatWasNotMeant(t *testing.T) {
 		if err := os.WriteFile(file, fmt.Appendf(nil, "backends: {new: {addr: '%s', %s}}", b.Addr, values), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		says(want, "apply", file, "--dry-run")
+		says(want, "apply", file, "--fail-on-warning")
 	}
 	p.SQL(t, "UPDATE backends SET weight=0 WHERE id='known'")
 	p.ExpectLog(t, "weight 0 counts as 1", "known")
