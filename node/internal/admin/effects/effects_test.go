@@ -256,7 +256,8 @@ func TestFirstAppTakesAnAddressThatTwoWant(t *testing.T) {
 	if !matches("app staging is not served at :8001: .* used by app shop.*", r.Warnings) || !slices.Contains(r.Notes, "clients no longer reach app staging at :8001") {
 		t.Errorf("the conflict begins: got %q", r)
 	}
-	if r = effects.Compare(effects.Change{Before: both, After: apart}, pop); !slices.Contains(r.Notes, "app staging is now open at :8001, unless a rule denies the client") {
+	r = effects.Compare(effects.Change{Before: both, After: apart}, pop)
+	if !slices.Contains(r.Notes, "app staging is now open at :8001, unless a rule denies the client") {
 		t.Errorf("the conflict ends: got %q", r)
 	}
 }

@@ -234,7 +234,8 @@ func differences(from, to outcome, losesRoute bool) (all []effect) {
 	case to.failure != "" && to.failure != from.failure:
 		all = append(all, effect{!to.awaitsBackend, "clients of ", strings.TrimSuffix(fmt.Sprintf(" are not served: %s; %s", to.failure, to.remedy), "; ")})
 	case to.fallback != "" && to.fallback != from.fallback:
-		all = append(all, effect{from.failure == "" && !to.awaitsBackend, "clients of ", " are served now only by the fallback " + to.fallback + ": no other backend is usable"})
+		isLoss := from.failure == "" && !to.awaitsBackend
+		all = append(all, effect{isLoss, "clients of ", " are served now only by the fallback " + to.fallback + ": no other backend is usable"})
 	case to.caveat != "" && to.caveat != from.caveat:
 		all = append(all, effect{false, "clients of ", " get no backend if " + to.caveat})
 	case to.fault != "":
