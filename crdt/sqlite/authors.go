@@ -92,8 +92,55 @@ func (b *batch) changeOf(n int64, at float64) *recordedChange {
 	return c
 }
 
-// UpdateHistory adds all earlier writes to the history now, and not with the next Fold. It does nothing while mesh
-// time is not known.
-func (s *Store) UpdateHistory(ctx context.Context) error {
-	return s.withReplica(ctx, func(*replica) error { return s.makeTimedRecordsLocked(ctx) })
+// maxWatchedChanges limits the changes among which WatchHistory looks for that of one write.
+const maxWatchedChanges = 100
+
+// WatchHistory is called before a write of the author in ctx. The function that it returns is called after the write,
+// and returns the id of its change. That is "" if nothing has changed, if the history cannot be read, or if the author
+// has made another change at the same time.
+func (s *Store) WatchHistory(ctx context.Context) (changeID func() string) {
+	var before uint64
+	beforeErr := s.withReplica(ctx, func(p *replica) error {
+		err := s.makeTimedRecordsLocked(ctx)
+		before = p.recorder.last
+		return err
+	})
+	if beforeErr != nil {
+		return func() string { return "" }
+	}
+	return func() string {
+		var ids []string
+		err := s.withReplica(ctx, func(*replica) (err error) {
+			ids, err = s.authorsChangesLocked(ctx, before)
+			return err
+		})
+		if err != nil || len(ids) != 1 {
+			return ""
+		}
+		return ids[0]
+	}
+}
+
+// authorsChangesLocked returns the ids of the changes that the author in ctx has made at this POP after the one with a number.
+func (s *Store) authorsChangesLocked(ctx context.Context, after uint64) (ids []string, err error) {
+	if err := s.makeTimedRecordsLocked(ctx); err != nil {
+		return nil, err
+	}
+	p := s.replica
+	if p.recorder.last-after > maxWatchedChanges {
+		return nil, nil
+	}
+	author, _ := history.AuthorOf(ctx)
+	for n := after + 1; n <= p.recorder.last; n++ {
+		id := p.changeID(n)
+		found, err := s.writer.queryRow(ctx, []any{new(int)}, "SELECT 1 FROM changes WHERE id = ? AND author IS ? AND via = ?",
+			id, textOrNull(author.Name).Any(), author.Via)
+		if err != nil {
+			return nil, err
+		}
+		if found {
+			ids = append(ids, id)
+		}
+	}
+	return ids, nil
 }
