@@ -80,7 +80,7 @@ func TestReadChanges(t *testing.T) {
 		for range rapid.IntRange(1, 25).Draw(r, "steps") {
 			a, b, n := id.Draw(r, "id"), id.Draw(r, "other"), rapid.IntRange(0, 9).Draw(r, "number")
 			statement := ""
-			switch rapid.IntRange(0, 17).Draw(r, "what") {
+			switch rapid.IntRange(0, 20).Draw(r, "what") {
 			case 0, 1:
 				statement = fmt.Sprintf("INSERT OR REPLACE INTO backends (id, port) VALUES (%s, %d)", a, n)
 			case 2:
@@ -131,6 +131,13 @@ func TestReadChanges(t *testing.T) {
 				statement = fmt.Sprintf("DELETE FROM options WHERE id IS %s", a)
 			case 17:
 				execute(r, q.path, fmt.Sprintf("INSERT OR REPLACE INTO options (id, value) VALUES ('b', '%d')", n))
+			case 18:
+				statement = fmt.Sprintf("INSERT OR REPLACE INTO services (app, hard_limit) VALUES (%s, %d)", a, n)
+			case 19:
+				statement = fmt.Sprintf("UPDATE OR REPLACE services SET app = %s WHERE app IS %s", b, a)
+			case 20: // around maxChangedRows
+				statement = fmt.Sprintf(`WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < %d)
+					INSERT OR REPLACE INTO options (id, value) SELECT 'services/' || i || '/x', %d FROM n`, maxChangedRows-2+n, n)
 			}
 			if statement != "" {
 				execute(r, p.path, statement)
@@ -148,6 +155,9 @@ func TestReadChanges(t *testing.T) {
 			if !SameRows(img.Options, all.Options) {
 				r.Fatalf("options: by its changes\n%v\nby all rows\n%v", img.Options, all.Options)
 			}
+			if !SameRows(img.Services, all.Services) {
+				r.Fatalf("services: by its changes\n%v\nby all rows\n%v", img.Services, all.Services)
+			}
 			want := backendRows(all)
 			for table := range want {
 				if got := f.rows[table]; !maps.EqualFunc(got, want[table], func(a, b []any) bool { return SameRows([][]any{a}, [][]any{b}) }) {
@@ -164,6 +174,21 @@ func TestReadChanges(t *testing.T) {
 	})
 	if partly == 0 {
 		t.Error("all rows were read every time")
+	}
+}
+
+func TestReadChangesReadsOnlyTheChangedOptionOfAService(t *testing.T) {
+	p := newPop(t, newPath(t), "sa")
+	raw(t, p.path, `INSERT INTO options (id, value) VALUES ('services/a/cache', '1'), ('services/b/cache', '1')`)
+	p.takeLocalChanges()
+	before := must(p.Read(t.Context()))
+	raw(t, p.path, `UPDATE options SET value = '0' WHERE id = 'services/b/cache'`)
+	after := must(p.ReadChanges(t.Context(), before.At))
+	if &after.Options[0][0] != &before.Options[0][0] {
+		t.Error("the unchanged row was read again")
+	}
+	if old, now := before.Options[1][1], after.Options[1][1]; old != "1" || now != "0" {
+		t.Errorf("the changed row has %v in the earlier image, and %v in the later one", old, now)
 	}
 }
 
