@@ -2,6 +2,7 @@ package mesh_test
 
 import (
 	"fmt"
+	"reflect"
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -34,6 +35,29 @@ func TestDerivedValueIsComputedOnceForEachStateOfTheServices(t *testing.T) {
 	}
 	if kept == 0 {
 		t.Error("no step has kept the services")
+	}
+}
+
+func TestValueOfAServiceIsComputedAgainOnlyWhenThatServiceChanges(t *testing.T) {
+	describe := func(s *mesh.Service) string { return fmt.Sprint(s.App, s.Listen, s.HTTP, s.Routes, s.EndConnections) }
+	computed := 0
+	value := mesh.NewPerService(func(s *mesh.Service) string { computed++; return describe(s) })
+	earlier := &mesh.Snapshot{}
+	for step := range meshtest.RandomSteps(t, 500) {
+		for _, service := range step.Fresh.Services {
+			before := computed
+			if got, want := value.Of(step.Followed, step.Followed.OwnService(service.App)), describe(&service); got != want {
+				t.Fatalf("got %s, want %s", got, want)
+			}
+			if computed != before && reflect.DeepEqual(earlier.Service(service.App), service) {
+				t.Fatalf("the value of %s was computed again after %v", service.App, step.Writes)
+			}
+			service.Listen = []string{":1"}
+			if got, want := value.Of(step.Followed, &service), describe(&service); got != want {
+				t.Fatalf("a changed copy got %s, want %s", got, want)
+			}
+		}
+		earlier = step.Fresh
 	}
 }
 

@@ -22,6 +22,34 @@ func TestUpdatesGiveTheSnapshotOfAllRows(t *testing.T) {
 	}
 }
 
+// describeService returns all that a snapshot has about the service of an app.
+func describeService(s *mesh.Snapshot, app string) []any {
+	return []any{s.OwnService(app), s.Closed[app], s.ClosedListen[app], s.NamedBy[app], s.Sites[app], s.OffDefault[app]}
+}
+
+func TestServicesSinceNamesExactlyTheAppsThatDiffer(t *testing.T) {
+	var steps []meshtest.Step
+	for step := range meshtest.RandomSteps(t, 1000) {
+		steps = append(steps, step)
+		earlier := steps[max(0, len(steps)-1-step.Random.IntN(5))]
+		var want []string
+		for _, app := range slices.Sorted(slices.Values(meshtest.Apps)) {
+			got, fresh := describeService(step.Followed, app), describeService(step.Fresh, app)
+			if !reflect.DeepEqual(got, fresh) {
+				t.Fatalf("after %v, app %s has %+v, and by all rows %+v", step.Writes, app, got, fresh)
+			}
+			if !reflect.DeepEqual(fresh, describeService(earlier.Fresh, app)) {
+				want = append(want, app)
+			}
+		}
+		for _, before := range []*mesh.Snapshot{earlier.Followed, earlier.Fresh} {
+			if got := step.Followed.ServicesSince(before); !slices.Equal(got, want) {
+				t.Fatalf("got %q, want %q", got, want)
+			}
+		}
+	}
+}
+
 func TestIndexesFollowLaterAndEarlierSets(t *testing.T) {
 	var sets []mesh.Backends
 	byRegion := mesh.NewIndex(func(b *mesh.Backend) string { return string(b.Region) })

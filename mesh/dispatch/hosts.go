@@ -53,6 +53,11 @@ func NewListeners(services []mesh.Service) *Listeners {
 	return l
 }
 
+// ListenersOf is NewListeners for a snapshot. Its callers share the result until a service changes.
+func ListenersOf(snap *mesh.Snapshot) *Listeners { return listeners.Of(snap) }
+
+var listeners = mesh.NewDerived(func(snap *mesh.Snapshot) *Listeners { return NewListeners(snap.Services) })
+
 func entriesOf(s *mesh.Service, addr string) (all []sni.Entry[Match]) {
 	if !s.Mode.TLS() {
 		return []sni.Entry[Match]{{Pattern: "*", Value: Match{s, addr, ""}}}

@@ -29,11 +29,15 @@ var replayTargets = mesh.NewDerived(func(snap *mesh.Snapshot) map[string][]strin
 
 // Replays returns the ways on which the target of w can send its requests on. A request is replayed only once.
 func (w Way) Replays(snap *mesh.Snapshot) (all []Way) {
-	router := w.Options()
-	if w.RouterOptions != nil || !router.Replay || router.HTTP == "" || snap.Closed[router.App] != "" {
+	targets := ReplayTargets(snap, w.Target.App)
+	if w.RouterOptions != nil || targets == nil {
 		return nil
 	}
-	for _, app := range ReplayTargets(snap, router.App) {
+	router := w.Options()
+	if !router.Replay || router.HTTP == "" || snap.Closed[router.App] != "" {
+		return nil
+	}
+	for _, app := range targets {
 		next, block := To(snap, w.Site, app), ReplayBlock(snap, router.App, app)
 		next.Route, next.RouterOptions = w.Route, new(router)
 		for i := range next.Apps {

@@ -28,7 +28,10 @@ var userHeaders = mesh.NewDerived(func(snap *mesh.Snapshot) map[string]UserHeade
 	bySite, byApp := map[string]UserHeaders{}, map[string]UserHeaders{}
 	for i := range snap.Services {
 		s := &snap.Services[i]
-		if names := s.Routes.UserHeaders(); len(names) > 0 {
+		if len(s.Routes) == 0 {
+			continue
+		}
+		if names := ownUserHeaders.Of(snap, s); len(names) > 0 {
 			bySite[s.App] = names
 		}
 	}
@@ -41,6 +44,8 @@ var userHeaders = mesh.NewDerived(func(snap *mesh.Snapshot) map[string]UserHeade
 	}
 	return byApp
 })
+
+var ownUserHeaders = mesh.NewPerService(func(s *mesh.Service) UserHeaders { return s.Routes.UserHeaders() })
 
 func union(a, b []string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))

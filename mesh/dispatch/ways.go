@@ -64,10 +64,11 @@ func Find(snap *mesh.Snapshot, site *mesh.Service, host, path string) (_ Way, d 
 // All returns the ways of a site: its own, unless routes take all requests, and one for each target of each route.
 // Their Replays follow.
 func All(snap *mesh.Snapshot, site *mesh.Service) (all []Way) {
-	if site.Routes.UsesOwnApp(site.App, site.SNI) {
+	routes := routesOf(snap, site)
+	if routes.usesOwnApp {
 		all = append(all, To(snap, site, ""))
 	}
-	for _, r := range site.Routes.Leading() {
+	for _, r := range routes.leading {
 		w := To(snap, site, r.Target())
 		w.Route = r
 		all = append(all, w)
@@ -79,15 +80,37 @@ func All(snap *mesh.Snapshot, site *mesh.Service) (all []Way) {
 	return append(all, replays...)
 }
 
+// siteRoutes are the routes that lead away from a site.
+type siteRoutes struct {
+	usesOwnApp bool              // they leave some requests to the site's own app
+	leading    []httproute.Route // see httproute.List.Leading
+	logins     []httproute.Route // each has a login server as its target
+}
+
+func routesOf(snap *mesh.Snapshot, site *mesh.Service) siteRoutes {
+	if len(site.Routes) == 0 {
+		return siteRoutes{usesOwnApp: true}
+	}
+	return routesOfSite.Of(snap, site)
+}
+
+var routesOfSite = mesh.NewPerService(func(site *mesh.Service) siteRoutes {
+	routes := siteRoutes{usesOwnApp: site.Routes.UsesOwnApp(site.App, site.SNI), leading: site.Routes.Leading()}
+	for _, r := range site.Routes {
+		if app := r.LoginApp(); app != "" {
+			routes.logins = append(routes.logins, httproute.Route{Pattern: r.Pattern, Settings: map[string][]string{"to": {app}}})
+		}
+	}
+	return routes
+})
+
 // Needed returns All, and the ways to the site's login servers. Those must work, but no visitor takes them.
 func Needed(snap *mesh.Snapshot, site *mesh.Service) []Way {
 	all := All(snap, site)
-	for _, r := range site.Routes {
-		if app := r.LoginApp(); app != "" {
-			w := ToLoginServer(snap, site, app)
-			w.Route = httproute.Route{Pattern: r.Pattern, Settings: map[string][]string{"to": {app}}}
-			all = append(all, w)
-		}
+	for _, r := range routesOf(snap, site).logins {
+		w := ToLoginServer(snap, site, r.Target())
+		w.Route = r
+		all = append(all, w)
 	}
 	return all
 }

@@ -102,16 +102,20 @@ func (d *database) put(table, key string, columns map[string]any) {
 
 // change changes some rows, and returns the next snapshot as a loader makes it.
 func (d *database) change(t testing.TB, last *mesh.Snapshot) *mesh.Snapshot {
-	ids := []string{}
-	for range 1 + d.random.IntN(3) {
-		ids = append(ids, d.changeBackend())
-	}
+	var ids []string
 	changesService := d.random.IntN(4) == 0
 	if changesService {
-		d.changeService()
+		for range 1 + d.random.IntN(3) {
+			d.changeService()
+		}
+	}
+	if !changesService || d.random.IntN(2) == 0 {
+		for range 1 + d.random.IntN(3) {
+			ids = append(ids, d.changeBackend())
+		}
 	}
 	for isFirst := true; ; isFirst = false {
-		ids = slices.Compact(slices.Sorted(slices.Values(ids)))
+		ids = append([]string{}, slices.Compact(slices.Sorted(slices.Values(ids)))...)
 		rows, update := d.rows(ids), last.Update
 		if !changesService {
 			isOther := func(row []any) bool { return !strings.HasPrefix(row[0].(string), "backends/") }
@@ -147,21 +151,45 @@ func (d *database) changeBackend() (id string) {
 	return id
 }
 
+// changeService changes a row that belongs to no backend.
 func (d *database) changeService() {
-	app := oneOf(d, Apps[1:]...)
-	switch d.random.IntN(6) {
+	app, other := oneOf(d, Apps[1:]...), oneOf(d, Apps[1:]...)
+	option := func(name, value string) { d.put("options", "services/"+app+"/"+name, map[string]any{"value": value}) }
+	switch d.random.IntN(16) {
 	case 0:
 		d.put("default_apps", mesh.MarkClosed+app, nil)
-	case 1, 2:
-		name := oneOf(d, "fallback", "checks", "restrict_private")
-		value := map[string]string{"fallback": oneOf(d, Apps[1:]...), "checks": oneOf(d, "required", "primary"), "restrict_private": "1"}[name]
-		d.put("options", "services/"+app+"/"+name, map[string]any{"value": value})
-	case 3:
+	case 1:
 		d.put("dns_records", "www ALIAS", map[string]any{"name": "www", "type": "ALIAS", "value": strings.ToUpper(app)})
+	case 2, 3:
+		clients, at := oneOf(d, "all", "all", "192.0.2.0/24"), oneOf(d, "", app, app)
+		d.put("client_rules", strings.TrimSpace(clients+" "+at), map[string]any{"clients": clients, "app": at, "action": oneOf(d, "deny", "deny", "allow")})
+	case 4, 5:
+		option(oneOf(d, "fallback", "send_to", "restrict_replay_from"), other)
+	case 6: // mostly off, because these end all ways to the app
+		option(oneOf(d, "restrict_private", "restrict_maintenance"), oneOf(d, "0", "0", "0", "1", "invalid"))
+	case 7:
+		option(oneOf(d, "replay", "replay", "cache", "early_hints", "restrict_routed"), "1")
+	case 8:
+		option("checks", oneOf(d, "required", "primary"))
+	case 9, 10, 11:
+		option("restrict_routes", d.routes(other))
+		option("http", "1.1")
+	case 12:
+		d.put("service_options", app, map[string]any{"end_connections": d.rarely("down")})
 	default:
-		d.put("services", app, map[string]any{"listen": d.rarely(fmt.Sprint(":", 7000+len(app))), "hard_limit": d.rarely(2), "soft_limit": d.rarely(7),
-			"health_check": d.rarely("tcp"), "panic_threshold": d.rarely(100)})
+		row := map[string]any{"listen": oneOf[any](d, nil, fmt.Sprint(":", 7000+len(app))), "hard_limit": d.rarely(2, "invalid"), "soft_limit": d.rarely(7),
+			"health_check": d.rarely("tcp", "http"), "panic_threshold": d.rarely(100)}
+		if d.random.IntN(2) == 0 {
+			row["listen"], row["mode"], row["sni"] = ":443", "tls-terminate", oneOf(d, "a.test", "b.test", "c.test", "*.test")
+		}
+		d.put("services", app, row)
 	}
+}
+
+// routes returns one or two routes, which may lead to an app.
+func (d *database) routes(to string) string {
+	guard := oneOf(d, "", "/admin allow=10.0.0.0/8", "/api/login rate_limit=1/1s", "/admin forward_auth="+to+"/check copy_headers=Remote-User")
+	return guard + "\n" + oneOf(d, "/ to="+to, "/api to="+to, "/api to="+to+" strip", "/old status=410")
 }
 
 // rows returns the rows of some backends, and all that belong to none. Without ids it returns all.
@@ -180,5 +208,6 @@ func (d *database) rows(ids []string) mesh.Rows {
 	}
 	return mesh.Rows{Backends: list("backends", true), Options: list("backend_options", true), Pops: list("backend_pops", true),
 		Registrations: list("registrations", true), NamedOptions: list("options", false), Services: list("services", false),
-		DefaultApps: list("default_apps", false), DNSRecords: list("dns_records", false)}
+		DefaultApps: list("default_apps", false), DNSRecords: list("dns_records", false), ClientRules: list("client_rules", false),
+		ServiceOpts: list("service_options", false)}
 }

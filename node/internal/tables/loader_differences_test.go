@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -98,6 +99,10 @@ func TestSnapshotAfterChangesEqualsThatOfAllRows(t *testing.T) {
 		want := step.Fresh
 		if !reflect.DeepEqual(meshtest.Backends(got.Backends), meshtest.Backends(want.Backends)) || !reflect.DeepEqual(got.Services, want.Services) {
 			t.Fatalf("after %v:\n%+v\nof all rows:\n%+v", step.Writes, meshtest.Backends(got.Backends), meshtest.Backends(want.Backends))
+		}
+		rules := slices.SortedFunc(slices.Values(got.ClientRules), func(a, b mesh.ClientRule) int { return strings.Compare(a.ID, b.ID) })
+		if apps := got.ServicesSince(want); apps != nil || !slices.Equal(rules, want.ClientRules) {
+			t.Fatalf("after %v, the apps %q differ, or the rules: %v, want %v", step.Writes, apps, rules, want.ClientRules)
 		}
 	}
 }

@@ -56,7 +56,7 @@ func (l *Loader) forgetLast() {
 }
 
 // forgetLastLocked keeps the invalid rows, because telemetry is also written before the next refresh. It keeps the
-// snapshot for its parsed routes.
+// snapshot for its parsed services.
 func (l *Loader) forgetLastLocked() {
 	l.last = lastImage{invalid: l.last.invalid, snapshot: l.last.snapshot}
 }
