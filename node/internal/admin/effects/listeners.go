@@ -39,7 +39,7 @@ func (p entryPoint) isPublic() bool { return !mesh.IsLoopbackListener(p.addr) }
 // entryPoints returns where clients reach an app.
 func (s *state) entryPoints(app string) (all []entryPoint) {
 	for _, p := range s.wantedEntryPoints(app) {
-		if s.owners()[p] == app {
+		if s.ownerOf(p) == app {
 			all = append(all, p)
 		}
 	}
@@ -49,13 +49,21 @@ func (s *state) entryPoints(app string) (all []entryPoint) {
 	return all
 }
 
-// findOwners returns the app of each entry point that a service wants, except the default listener.
-func (s *state) findOwners() map[entryPoint]string {
-	owners, listeners := map[entryPoint]string{}, dispatch.NewListeners(s.Services)
-	for _, service := range s.Services {
-		for _, p := range s.wantedEntryPoints(service.App) {
-			if owner := listeners.Find(p.addr, p.name).Service; owner != nil {
-				owners[p] = owner.App
+// ownerOf returns the app that gets the clients of an entry point, or "". It ignores the default listener.
+func (s *state) ownerOf(p entryPoint) string {
+	if owner := dispatch.ListenersOf(s.Snapshot).Find(p.addr, p.name).Service; owner != nil {
+		return owner.App
+	}
+	return ""
+}
+
+// owners returns the app of each entry point that a service wants, except the default listener.
+func (s *state) owners() map[entryPoint]string {
+	owners := map[entryPoint]string{}
+	for i := range s.Services {
+		for _, p := range s.wantedEntryPoints(s.Services[i].App) {
+			if owner := s.ownerOf(p); owner != "" {
+				owners[p] = owner
 			}
 		}
 	}

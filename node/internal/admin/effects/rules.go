@@ -47,7 +47,8 @@ func (c *comparison) compareBroadRules() {
 		}
 		return access.New(rules, s.pop.Now)
 	}
-	old, now, isFirst := broad(c.before), broad(c.after), len(c.before.names()) == 0
+	old, now := broad(c.before), broad(c.after)
+	isFirst := len(apps) > 0 && len(c.before.names()) == 0
 	for _, app := range slices.Sorted(maps.Keys(apps)) {
 		where := "app " + app
 		if app == "" {

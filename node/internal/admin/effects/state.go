@@ -19,9 +19,8 @@ type state struct {
 	pop     POP
 	denials meshwide.Denials
 
-	owners    func() map[entryPoint]string // the app that gets the clients of a place
-	atDefault func() []string              // the apps that the default listener serves, sorted
-	splits    func() []string              // those of its services that have --to or --fallback, even without backends
+	atDefault func() []string // the apps that the default listener serves, sorted
+	splits    func() []string // those of its services that have --to or --fallback, even without backends
 
 	counted      map[string]backendCounts
 	emptyRegions map[geo.Region]bool
@@ -49,7 +48,7 @@ type backendCounts struct {
 func newState(snap *mesh.Snapshot, change Change, pop POP) *state {
 	s := &state{Snapshot: snap, change: change, pop: pop, counted: map[string]backendCounts{}, emptyRegions: map[geo.Region]bool{}}
 	s.denials = meshwide.NewDenials(snap.ClientRules, pop.Now)
-	s.owners, s.splits = sync.OnceValue(s.findOwners), sync.OnceValue(s.findSplits)
+	s.splits = sync.OnceValue(s.findSplits)
 	s.atDefault = sync.OnceValue(func() []string {
 		return slices.DeleteFunc(s.names(), func(name string) bool { return !s.isAtDefault(name) })
 	})
