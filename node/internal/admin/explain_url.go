@@ -29,21 +29,16 @@ type explainer interface {
 
 // ExplainURL implements api.POP.
 func (a *Admin) ExplainURL(ctx context.Context, client netip.Addr, address string, details api.RequestDetails) (route.Explanation, error) {
-	return explainURL(ctx, a, client, address, details)
+	return explainURL(ctx, a, a.router.Snapshot(), client, address, details)
 }
 
 // explainURL implements POP.ExplainURL.
-func explainURL(ctx context.Context, pop explainer, client netip.Addr, address string, details api.RequestDetails) (e route.Explanation, err error) {
+func explainURL(ctx context.Context, pop explainer, snap *mesh.Snapshot, client netip.Addr, address string, details api.RequestDetails) (e route.Explanation, err error) {
 	u, err := url.Parse(address)
 	if err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Host == "" {
 		return e, &mesh.FieldError{Field: "url", Message: fmt.Sprintf("%.80q is not a URL such as https://www.example.com/api", address)}
 	}
-	services, err := pop.Services(ctx)
-	if err != nil {
-		return e, err
-	}
-	snap := dispatch.FromAPI(services)
-	matches := dispatch.NewListeners(snap.Services).ForURL(u)
+	matches := dispatch.ListenersOf(snap).ForURL(u)
 	i := slices.IndexFunc(matches, func(m dispatch.Match) bool { return m.Service.HTTP != "" })
 	if i < 0 {
 		return e, api.NotFound("web site", u.Scheme+"://"+u.Host+`; "edgeproxy service list" lists the names and ports`)
@@ -95,7 +90,7 @@ func explainAtSite(ctx context.Context, pop explainer, client netip.Addr, u *url
 		e.Match, e.MatchedApp = "", "" // routes come before the rules
 		return withAnswer(e, answer), nil
 	}
-	if way.Target.Private {
+	if snap.Closed[way.Target.App] != "" {
 		return withAnswer(e, "503, because "+way.Apps[0].Cause), nil
 	}
 	if e.Answer != "" { // the app of a rule is in maintenance
