@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"iter"
 	"maps"
-	"reflect"
 	"slices"
 	"strings"
 	"time"
@@ -102,16 +101,17 @@ func (m *Monitor) followChangesLocked(before, snap *mesh.Snapshot, now time.Time
 
 // appsWithOtherService returns the apps for which Target may find another service or site than before.
 func appsWithOtherService(before, snap *mesh.Snapshot) (apps []string) {
-	if snap.SharesServices(before) {
+	changed := snap.ServicesSince(before)
+	if changed == nil {
 		return nil
 	}
-	servicesOf := func(s *mesh.Snapshot, app string) [2]*mesh.Service {
-		own, _ := s.BackendService(app)
-		site, _ := s.BackendService(s.SiteOf(app))
-		return [2]*mesh.Service{own, site}
+	hasChanged := func(app string) bool {
+		_, found := slices.BinarySearch(changed, app)
+		return found
 	}
+	usesChanged := func(app string) bool { return hasChanged(app) || hasChanged(snap.NamedBy[app]) } // see BackendService
 	for app := range snap.Backends.Apps() {
-		if old, now := servicesOf(before, app), servicesOf(snap, app); old != now && !reflect.DeepEqual(old, now) {
+		if usesChanged(app) || usesChanged(snap.SiteOf(app)) {
 			apps = append(apps, app)
 		}
 	}

@@ -16,7 +16,6 @@ package guards
 
 import (
 	"errors"
-	"reflect"
 	"slices"
 	"time"
 
@@ -120,14 +119,8 @@ func ChangedSites(before, after *mesh.Snapshot) []string {
 	if !slices.Equal(broadRules(before), broadRules(after)) {
 		return sortedSet(append(allApps(before), allApps(after)...))
 	}
-	var changed []string
-	for _, snap := range []*mesh.Snapshot{before, after} {
-		for i := range snap.Services {
-			changed = append(changed, snap.Services[i].App)
-		}
-	}
-	changed = slices.DeleteFunc(sortedSet(changed), func(app string) bool {
-		return reflect.DeepEqual(before.Service(app), after.Service(app)) && slices.Equal(before.ClosedListen[app], after.ClosedListen[app])
+	changed := slices.DeleteFunc(after.ServicesSince(before), func(app string) bool {
+		return before.OwnService(app).Equal(after.OwnService(app)) && slices.Equal(before.ClosedListen[app], after.ClosedListen[app])
 	})
 	for app := range before.OffDefault {
 		if !after.OffDefault[app] {

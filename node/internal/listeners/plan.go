@@ -59,7 +59,7 @@ func NewFaults(before, after []mesh.Service, reserved map[string]string) []mesh.
 	var kept, changed, earlier []mesh.Service
 	for _, s := range after {
 		i, existed := slices.BinarySearchFunc(before, s, compareApps)
-		if existed && slices.Equal(before[i].Listen, s.Listen) && slices.Equal(before[i].SNI, s.SNI) && before[i].Mode == s.Mode {
+		if existed && listensAlike(&before[i], &s) {
 			kept = append(kept, s)
 			continue
 		}
@@ -74,10 +74,18 @@ func NewFaults(before, after []mesh.Service, reserved map[string]string) []mesh.
 	return slices.DeleteFunc(PlanFaults(slices.Concat(kept, changed), reserved), func(f mesh.Fault) bool { return slices.Contains(known, f) })
 }
 
+// listensAlike reports whether two services want the same addresses and names.
+func listensAlike(a, b *mesh.Service) bool {
+	return a.Mode == b.Mode && slices.Equal(a.Listen, b.Listen) && slices.Equal(a.SNI, b.SNI)
+}
+
 func compareApps(a, b mesh.Service) int { return strings.Compare(a.App, b.App) }
 
 // Conflict returns the first of the NewFaults that adding or changing a service would cause, or nil.
 func Conflict(services []mesh.Service, changed mesh.Service, reserved map[string]string) *mesh.Fault {
+	if i, exists := slices.BinarySearchFunc(services, changed, compareApps); exists && listensAlike(&services[i], &changed) {
+		return nil
+	}
 	others := slices.DeleteFunc(slices.Clone(services), func(s mesh.Service) bool { return s.App == changed.App })
 	if faults := NewFaults(services, append(others, changed), reserved); len(faults) > 0 {
 		return &faults[0]

@@ -51,17 +51,12 @@ func (x *index) followRows(previous *index, now time.Time) {
 func changedApps(before, after *mesh.Snapshot) map[string]bool {
 	apps := after.Backends.AppsSince(before.Backends)
 	defer delete(apps, "") // it has no name
-	if after.SharesServices(before) {
-		for _, app := range slices.Collect(maps.Keys(apps)) {
-			for _, sender := range dispatch.Senders(after, app) {
-				apps[sender] = true
-			}
-		}
-		return apps
+	for _, app := range after.ServicesSince(before) {
+		apps[app] = true
 	}
-	for _, services := range [][]mesh.Service{before.Services, after.Services} {
-		for i := range services {
-			apps[services[i].App] = true
+	for _, app := range slices.Collect(maps.Keys(apps)) {
+		for _, sender := range dispatch.Senders(after, app) {
+			apps[sender] = true
 		}
 	}
 	return apps

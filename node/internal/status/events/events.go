@@ -12,7 +12,6 @@ package events
 import (
 	"context"
 	"maps"
-	"reflect"
 	"slices"
 	"sync"
 	"time"
@@ -124,23 +123,15 @@ func (f *Feed) setSnapshotLocked(snap *mesh.Snapshot, now time.Time) (moved []st
 // changedServices returns the encoded state of services that may have changed, and the apps
 // of those that were removed.
 func (f *Feed) changedServices(snap *mesh.Snapshot) (changed map[string][]byte, gone []string) {
-	if snap.SharesServices(f.lastSnapshot) {
-		return nil, nil
-	}
-	old := make(map[string]*mesh.Service, len(f.lastSnapshot.Services))
-	for i := range f.lastSnapshot.Services {
-		old[f.lastSnapshot.Services[i].App] = &f.lastSnapshot.Services[i]
-	}
 	changed = map[string][]byte{}
-	for i := range snap.Services {
-		s := &snap.Services[i]
-		if o := old[s.App]; o == nil || !reflect.DeepEqual(o, s) {
-			changed[s.App] = marshalState(serviceState{Service: f.describe(s)})
+	for _, app := range snap.ServicesSince(f.lastSnapshot) {
+		switch old, now := f.lastSnapshot.OwnService(app), snap.OwnService(app); {
+		case now.Equal(old):
+		case now == nil:
+			gone = append(gone, app)
+		default:
+			changed[app] = marshalState(serviceState{Service: f.describe(now)})
 		}
-		delete(old, s.App)
-	}
-	for app := range old {
-		gone = append(gone, app)
 	}
 	return changed, gone
 }

@@ -28,6 +28,8 @@ func appsOf(s *mesh.Service) string {
 	return fmt.Sprint(mesh.Service{SendTo: s.SendTo}.ServingApps(), s.Routes.Targets(), s.Routes.UsesOwnApp(s.App, s.SNI))
 }
 
+var currentApps = mesh.NewPerService(appsOf)
+
 // isServed reports whether all clients of a service find an app with a serving backend. A fallback does not count.
 func isServed(snap *mesh.Snapshot, s *mesh.Service, serving map[string]int) bool {
 	return !slices.ContainsFunc(dispatch.Needed(snap, s), func(w dispatch.Way) bool {
@@ -48,7 +50,7 @@ func (m *Monitor) misdirected(snap *mesh.Snapshot, serving map[string]int, recen
 		}
 		if isServed(snap, s, serving) {
 			if !isPlain {
-				m.services[s.App] = &service{worked: appsOf(s)}
+				m.services[s.App] = &service{worked: currentApps.Of(snap, s)}
 			}
 			continue
 		}

@@ -39,35 +39,50 @@ func limitsPath(r httproute.Route) bool {
 	return has && r.Path != "/"
 }
 
-// waysToApps returns the ways to each app.
-func waysToApps(snap *mesh.Snapshot, p protection) map[string][]way {
-	all := map[string][]way{}
+// waysToApps returns the ways to each app, without their guards.
+func waysToApps(snap *mesh.Snapshot) map[string][]dispatch.Way {
+	all := map[string][]dispatch.Way{}
 	for i := range snap.Services {
 		s := &snap.Services[i]
 		if snap.Closed[s.App] != "" || len(s.Listen) == 0 && len(s.Routes) == 0 {
 			continue
-		}
-		var table *httproute.Table
-		if slices.ContainsFunc(s.Routes, p.isOn) {
-			table = httproute.NewTable(s.Routes)
 		}
 		for _, w := range dispatch.All(snap, s) {
 			if w.Route.Target() == s.App && w.Route.NewPrefix() == "" {
 				continue // a part of the site's own way
 			}
 			for _, app := range w.Open() {
-				all[app] = append(all[app], way{w, p.guardsOn(s, table, w.Route)})
+				all[app] = append(all[app], w)
 			}
 		}
 	}
 	return all
 }
 
-// guardsOn returns way.guards for a route of a service. table is nil if no route has the protection.
-func (p protection) guardsOn(s *mesh.Service, table *httproute.Table, via httproute.Route) (guards []httproute.Pattern) {
-	if table == nil {
-		return nil
+// guardKey names a protection on a way of a site.
+type guardKey struct {
+	protection string
+	route      httproute.Pattern
+	target     string
+}
+
+// siteGuards has way.guards for all ways of a site.
+var siteGuards = mesh.NewPerService(func(s *mesh.Service) map[guardKey][]httproute.Pattern {
+	all := map[guardKey][]httproute.Pattern{}
+	for _, p := range protections {
+		if !slices.ContainsFunc(s.Routes, p.isOn) {
+			continue
+		}
+		table := httproute.NewTable(s.Routes)
+		for _, via := range append(s.Routes.Leading(), httproute.Route{}) {
+			all[guardKey{p.name, via.Pattern, via.Target()}] = p.guardsOn(s, table, via)
+		}
 	}
+	return all
+})
+
+// guardsOn returns way.guards for a route of a service.
+func (p protection) guardsOn(s *mesh.Service, table *httproute.Table, via httproute.Route) (guards []httproute.Pattern) {
 	if d := table.Match(via.Host, cmp.Or(via.Path, "/*")); p.covers(&d) {
 		return []httproute.Pattern{{Path: cmp.Or(via.Value("rewrite"), "/")}}
 	}
@@ -121,21 +136,29 @@ func findBypasses(snap *mesh.Snapshot) (all []api.Warning) {
 	if len(snap.Sites) == 0 {
 		return nil
 	}
-	for _, p := range protections {
-		all = append(all, p.bypasses(snap)...)
+	for app, ways := range waysToApps(snap) {
+		if len(ways) == 1 {
+			continue
+		}
+		for _, p := range protections {
+			all = append(all, p.bypasses(snap, app, ways)...)
+		}
 	}
 	slices.SortStableFunc(all, func(a, b api.Warning) int { return cmp.Compare(a.Subject, b.Subject) })
 	return all
 }
 
-func (p protection) bypasses(snap *mesh.Snapshot) (all []api.Warning) {
-	for app, list := range waysToApps(snap, p) {
-		guards := distinctGuards(list)
-		for _, open := range list {
-			if place, guarded, found := open.firstBypassed(guards); found {
-				all = append(all, api.Warning{App: app, Subject: open.String() + " " + app, Text: fmt.Sprintf(
-					"%s leads to the app %s without the %s that %s has for its path %s; restrict that way too, or remove it", open, app, p.name, guarded, place)})
-			}
+// bypasses returns the warnings about the ways to one app.
+func (p protection) bypasses(snap *mesh.Snapshot, app string, ways []dispatch.Way) (all []api.Warning) {
+	list := make([]way, len(ways))
+	for i, w := range ways {
+		list[i] = way{w, siteGuards.Of(snap, w.Site)[guardKey{p.name, w.Route.Pattern, w.Route.Target()}]}
+	}
+	guards := distinctGuards(list)
+	for _, open := range list {
+		if place, guarded, found := open.firstBypassed(guards); found {
+			all = append(all, api.Warning{App: app, Subject: open.String() + " " + app, Text: fmt.Sprintf(
+				"%s leads to the app %s without the %s that %s has for its path %s; restrict that way too, or remove it", open, app, p.name, guarded, place)})
 		}
 	}
 	return all
