@@ -22,22 +22,26 @@ import (
 // explainer is an Admin, or a Running.
 type explainer interface {
 	api.POP
+	snapshot() *mesh.Snapshot
 	ExplainFile(backend, path string, rules *httproute.Decision) []string
 	explainProxyHeader(client netip.Addr) []string
 	explainIdentity(client netip.Addr, app string, h http.Header) []string
 }
 
+func (a *Admin) snapshot() *mesh.Snapshot { return a.router.Snapshot() }
+
 // ExplainURL implements api.POP.
 func (a *Admin) ExplainURL(ctx context.Context, client netip.Addr, address string, details api.RequestDetails) (route.Explanation, error) {
-	return explainURL(ctx, a, a.router.Snapshot(), client, address, details)
+	return explainURL(ctx, a, client, address, details)
 }
 
 // explainURL implements POP.ExplainURL.
-func explainURL(ctx context.Context, pop explainer, snap *mesh.Snapshot, client netip.Addr, address string, details api.RequestDetails) (e route.Explanation, err error) {
+func explainURL(ctx context.Context, pop explainer, client netip.Addr, address string, details api.RequestDetails) (e route.Explanation, err error) {
 	u, err := url.Parse(address)
 	if err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Host == "" {
 		return e, &mesh.FieldError{Field: "url", Message: fmt.Sprintf("%.80q is not a URL such as https://www.example.com/api", address)}
 	}
+	snap := pop.snapshot()
 	matches := dispatch.ListenersOf(snap).ForURL(u)
 	i := slices.IndexFunc(matches, func(m dispatch.Match) bool { return m.Service.HTTP != "" })
 	if i < 0 {

@@ -56,5 +56,5 @@ func (r *Running) explainClientRules(e *route.Explanation, client netip.Addr) {
 
 // ExplainURL implements api.POP.
 func (r *Running) ExplainURL(ctx context.Context, client netip.Addr, address string, details api.RequestDetails) (route.Explanation, error) {
-	return explainURL(ctx, r, r.router.Snapshot(), client, address, details)
+	return explainURL(ctx, r, client, address, details)
 }
