@@ -22,10 +22,13 @@ import (
 // explainer is an Admin, or a Running.
 type explainer interface {
 	api.POP
+	snapshot() *mesh.Snapshot
 	ExplainFile(backend, path string, rules *httproute.Decision) []string
 	explainProxyHeader(client netip.Addr) []string
 	explainIdentity(client netip.Addr, app string, h http.Header) []string
 }
+
+func (a *Admin) snapshot() *mesh.Snapshot { return a.router.Snapshot() }
 
 // ExplainURL implements api.POP.
 func (a *Admin) ExplainURL(ctx context.Context, client netip.Addr, address string, details api.RequestDetails) (route.Explanation, error) {
@@ -38,12 +41,8 @@ func explainURL(ctx context.Context, pop explainer, client netip.Addr, address s
 	if err != nil || u.Scheme != "https" && u.Scheme != "http" || u.Host == "" {
 		return e, &mesh.FieldError{Field: "url", Message: fmt.Sprintf("%.80q is not a URL such as https://www.example.com/api", address)}
 	}
-	services, err := pop.Services(ctx)
-	if err != nil {
-		return e, err
-	}
-	snap := dispatch.FromAPI(services)
-	matches := dispatch.NewListeners(snap.Services).ForURL(u)
+	snap := pop.snapshot()
+	matches := dispatch.ListenersOf(snap).ForURL(u)
 	i := slices.IndexFunc(matches, func(m dispatch.Match) bool { return m.Service.HTTP != "" })
 	if i < 0 {
 		return e, api.NotFound("web site", u.Scheme+"://"+u.Host+`; "edgeproxy service list" lists the names and ports`)
@@ -95,7 +94,7 @@ func explainAtSite(ctx context.Context, pop explainer, client netip.Addr, u *url
 		e.Match, e.MatchedApp = "", "" // routes come before the rules
 		return withAnswer(e, answer), nil
 	}
-	if way.Target.Private {
+	if snap.Closed[way.Target.App] != "" {
 		return withAnswer(e, "503, because "+way.Apps[0].Cause), nil
 	}
 	if e.Answer != "" { // the app of a rule is in maintenance
