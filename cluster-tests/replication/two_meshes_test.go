@@ -96,3 +96,17 @@ func TestForgetSeveral(t *testing.T) {
 	waitForMember(t, a.Node, "", left...)
 	waitForMember(t, b.Node, "", left...)
 }
+
+// TestForgetRightAfterACrash: also the POP that did not get the command forgets a POP that it still takes for alive.
+func TestForgetRightAfterACrash(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	m := harness.NewMesh(t, 5)
+	left, dead := m.POPs[:4], m.POPs[4]
+	harness.WaitForResult(t, "SELECT count(*) FROM pop_keys", "5", left...)
+	dead.Kill(t)
+	left[0].WaitFor(t, func() error { return left[0].RunCommand("pop", "forget", dead.Node) })
+	waitForMember(t, dead.Node, "", left...)
+	for _, p := range left {
+		harness.WaitForWarning(t, p, false, "does not answer")
+	}
+}

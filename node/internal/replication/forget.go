@@ -114,17 +114,18 @@ func (f *forgetter) IsDying(name string) bool {
 // ForgetDead removes the members that have died since they were forgotten. Call it after each change
 // of the membership.
 func (f *forgetter) ForgetDead(pool *membership.Pool, members []membership.Member, now time.Time) {
-	for _, x := range members {
-		since, waits := f.dying.Load(x.Name)
-		if !waits {
-			continue
+	for key, since := range f.dying.Range {
+		name := key.(string)
+		i := slices.IndexFunc(members, func(x membership.Member) bool { return x.Name == name })
+		isDead := i < 0 // another POP has removed the member
+		if !isDead && members[i].Status != membership.StatusAlive {
+			isDead = pool.Forget(name) == nil
 		}
-		dead := x.Status != membership.StatusAlive && pool.Forget(x.Name) == nil
-		if dead {
-			_ = f.Peers.Remove(x.Name) // Update tries it again, and its error is logged
+		if isDead {
+			_ = f.Peers.Remove(name) // Update tries it again, and its error is logged
 		}
-		if dead || now.Sub(since.(time.Time)) > maxFailing {
-			f.dying.Delete(x.Name)
+		if isDead || now.Sub(since.(time.Time)) > maxFailing {
+			f.dying.Delete(name)
 		}
 	}
 }
@@ -134,7 +135,13 @@ func (f *forgetter) ForgetDead(pool *membership.Pool, members []membership.Membe
 func (f *forgetter) Follow(pool *membership.Pool) {
 	for _, name := range f.Keys.TakeForgotten() {
 		alive := func(x membership.Member) bool { return x.Name == name && isRunning(x) }
-		if name == f.Self || slices.ContainsFunc(pool.Members(), alive) {
+		if name == f.Self {
+			continue
+		}
+		if slices.ContainsFunc(pool.Members(), alive) {
+			if !f.Streams.Heard(name) { // it has died a moment ago
+				f.dying.Store(name, time.Now())
+			}
 			continue
 		}
 		if err := f.Peers.Remove(name); err != nil {
