@@ -107,18 +107,26 @@ func (e entrance) judge(d httproute.Decision) (leadsThere, restricts bool) {
 	return cmp.Or(d.To, e.Site.App) == e.FirstTarget() || d.IfMissing == e.FirstTarget(), d.RefusesStrangers() || d.Status >= 400
 }
 
-// AdmitStrangers reports whether any way has no restriction where it begins. A path that a route opens within a
+// AdmitStrangers reports whether any way is OpenToStrangers.
+func (all Entrances) AdmitStrangers() bool { return slices.ContainsFunc(all, entrance.admitsStrangers) }
+
+// OpenToStrangers returns the ways that have no restriction where they begin. A path that a route opens within a
 // restricted app does not count.
-func (all Entrances) AdmitStrangers() bool {
+func (all Entrances) OpenToStrangers() (ways []Way) {
 	for _, e := range all {
-		for _, host := range e.hosts {
-			d := e.table.Match(host, cmp.Or(e.Route.Sample(), "/"))
-			if leadsThere, restricts := e.judge(d); leadsThere && !restricts && d.Opened() == "" {
-				return true
-			}
+		if e.admitsStrangers() {
+			ways = append(ways, e.Way)
 		}
 	}
-	return false
+	return ways
+}
+
+func (e entrance) admitsStrangers() bool {
+	return slices.ContainsFunc(e.hosts, func(host string) bool {
+		d := e.table.Match(host, cmp.Or(e.Route.Sample(), "/"))
+		leadsThere, restricts := e.judge(d)
+		return leadsThere && !restricts && d.Opened() == ""
+	})
 }
 
 // requestFor returns the visitor's path that the way turns into a path of the app, if there is one.

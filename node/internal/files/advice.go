@@ -6,8 +6,10 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -97,6 +99,9 @@ func (s *Servers) problemOf(b *mesh.Backend) *api.Warning {
 	w := &api.Warning{App: b.App, Subject: b.ID}
 	if why := s.whyClosed(b); why != "" {
 		w.Severity, w.Text = api.Outage, why
+		if s.dirOf(b).ClosedByTop().NeedsGuard {
+			w.Command = s.guardCommands(b)
+		}
 		return w
 	}
 	if problem := s.dirOf(b).Problem(); problem != "" {
@@ -104,6 +109,17 @@ func (s *Servers) problemOf(b *mesh.Backend) *api.Warning {
 		return w
 	}
 	return nil
+}
+
+// guardCommands returns a command for each way by which strangers reach a PHP site. It puts a password there.
+func (s *Servers) guardCommands(b *mesh.Backend) string {
+	_, public := s.entrancesOf(b)
+	var lines []string
+	for _, w := range public.OpenToStrangers() {
+		pattern := cmp.Or(w.Route.Pattern.String(), "/")
+		lines = append(lines, "edgeproxy "+shellescape.QuoteCommand([]string{"route", "set", w.Site.App, pattern, "--user", "NAME"}))
+	}
+	return strings.Join(lines, "\n")
 }
 
 // whyClosed returns a sentence if the top .htaccess of a PHP site closes that, or else "".

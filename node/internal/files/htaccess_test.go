@@ -72,6 +72,8 @@ func TestAcceptedTopFileEndsOnlyTheOutageAboutADenial(t *testing.T) {
 			t.Errorf("%q with %s accepted: the problem is %+v", c.text, c.accepted, got)
 		case got != nil && got.Severity != api.Outage:
 			t.Errorf("%q: %+v is no outage", c.text, got)
+		case got != nil && (got.Command == "edgeproxy route set web / --user NAME") != (c.text == "Require valid-user"):
+			t.Errorf("%q: the command is %q", c.text, got.Command)
 		}
 	}
 }
