@@ -26,6 +26,7 @@ func TestMissingBackendIsARiskOnlyIfNoPOPHasServedAVisitorThere(t *testing.T) {
 		"a new path":                  {func(p *fakePOP) { p.served = map[string]bool{"shop": true} }, risk},
 		"this POP has served it":      {func(p *fakePOP) { p.served = map[string]bool{"shop/gpu": true} }, outage},
 		"another POP has served it":   {func(p *fakePOP) { p.peer.served = map[string]bool{"shop/gpu": true} }, outage},
+		"its backend is disabled":     {func(p *fakePOP) { p.addBackend("gpu-1", "gpu", "healthy", int64(0)) }, outage},
 		"a silent POP may have":       {func(p *fakePOP) { p.third.Alive, p.third.Failed = false, true }, outage},
 		"a POP of 2.0 may have":       {func(p *fakePOP) { p.third.Tags[protocol.Tag] = "10" }, outage},
 		"the app has TCP clients too": {func(p *fakePOP) { p.addService("gpu", ":81") }, outage},

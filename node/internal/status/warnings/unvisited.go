@@ -1,7 +1,6 @@
 package warnings
 
 import (
-	"maps"
 	"slices"
 	"strings"
 
@@ -41,14 +40,23 @@ func hasOnlyWildcards(s mesh.Service) bool {
 	return len(s.SNI) > 0 && !slices.ContainsFunc(s.SNI, func(name string) bool { return !strings.HasPrefix(name, "*.") })
 }
 
+// lacksBackends reports whether an app has the warning no-backend, and not even a backend that is drained or disabled.
+func (v *view) lacksBackends(app string) bool {
+	hasBackend := func(app string) bool {
+		return mesh.Any(v.snap.OfApp(app), func(b *mesh.Backend) bool { return !b.Deleted })
+	}
+	return v.unusable()[app].Help == "no-backend" && !slices.ContainsFunc(dispatch.Own(v.snap, app).Regular(), hasBackend)
+}
+
 // findVisited returns a note for each app without a backend to which this POP may have sent clients.
 func findVisited(v *view) (notes []reports.Note) {
-	for _, app := range slices.Sorted(maps.Keys(v.unusable())) {
-		if v.unusable()[app].Help == "no-backend" && len(notes) < maxVisited && v.mayHaveServed(app) {
+	for app := range v.unusable() {
+		if v.lacksBackends(app) && v.mayHaveServed(app) {
 			notes = append(notes, reports.Note{App: app})
 		}
 	}
-	return notes
+	slices.SortFunc(notes, func(a, b reports.Note) int { return strings.Compare(a.App, b.App) })
+	return notes[:min(len(notes), maxVisited)]
 }
 
 // findUnvisited returns the apps without a backend for which all POPs confirm that they have served no visitor.
@@ -58,8 +66,10 @@ func findUnvisited(v *view) map[string]bool {
 		return nil
 	}
 	apps := map[string]bool{}
-	for app, w := range v.unusable() {
-		apps[app] = w.Help == "no-backend"
+	for app := range v.unusable() {
+		if v.lacksBackends(app) {
+			apps[app] = true
+		}
 	}
 	byPOP := [][]reports.Note{v.visited()}
 	for _, report := range v.Router.Reported(v.now) {
