@@ -59,10 +59,9 @@ var singleFaults = map[string]singleFault{
 	},
 	"expired-token": {
 		inject: func(t *testing.T, m *fiveApps) {
-			m.agent.Kill()
-			m.startAgent(t, "short", "--for", "4s")
+			m.near.SQL(t, fmt.Sprintf("INSERT INTO options VALUES ('tokens/agents/restrict_until_ms', '%d')", time.Now().UnixMilli()))
 		},
-		cause: "token short", effects: []string{"expired at", "chat: no backend can serve", "requests failed"},
+		cause: "token agents", effects: []string{"expired at", "chat: no backend can serve", "requests failed"},
 	},
 	"full-disk": {
 		inject: func(t *testing.T, m *fiveApps) {
@@ -125,7 +124,6 @@ type fiveApps struct {
 	network   *harness.Network
 	near, far *harness.POP
 	servers   map[string]*httptest.Server // by backend
-	agent     *harness.Agent
 	client    *http.Client
 }
 
@@ -138,7 +136,9 @@ func startFiveApps(t *testing.T) *fiveApps {
 	m := &fiveApps{servers: map[string]*httptest.Server{}, client: &http.Client{Timeout: 3 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}}
 	m.Mesh, m.network = harness.PlanNetMesh(t, 2, "EDGEPROXY_HEALTH_CHECK=tcp interval=1s", "EDGEPROXY_HEARTBEAT_TTL_SECS=6")
 	m.near, m.far = m.POPs[0], m.POPs[1]
-	m.near.SetEnv("EDGEPROXY_TRUSTED_FORWARDERS", m.network.HostAddr())
+	for _, p := range m.POPs {
+		p.SetEnv("EDGEPROXY_TRUSTED_FORWARDERS", m.network.HostAddr())
+	}
 	m.far.MoveToSmallDisk(t)
 	m.Start(t)
 	file := "services:\n"
@@ -153,8 +153,8 @@ func startFiveApps(t *testing.T) *fiveApps {
 	path := filepath.Join(t.TempDir(), "mesh.yaml")
 	harness.Overwrite(t, path, []byte(file))
 	m.near.MustRun(t, "apply", path)
-	m.serve(t, "chat-1", "")
-	m.startAgent(t, "lasting")
+	token := strings.TrimSpace(m.near.MustRun(t, "token", "add", "agents", "--role", "agent"))
+	harness.StartAgentWithToken(t, "chat-1", token, "--app", "chat", "--region", "sa", "--addr", m.serve(t, "chat-1", ""), "--pop", m.near.API)
 	for _, app := range []string{"blog", "docs", "chat"} { // status must not blame these changes
 		m.near.MustRun(t, "service", "set", app, "--max-connections", "5000")
 	}
@@ -185,13 +185,6 @@ func (m *fiveApps) serve(t *testing.T, id, brokenPath string) string {
 	t.Cleanup(s.Close)
 	m.servers[id] = s
 	return s.Listener.Addr().String()
-}
-
-// startAgent registers the backend of chat with a new token.
-func (m *fiveApps) startAgent(t *testing.T, name string, tokenFlags ...string) {
-	token := m.near.MustRun(t, append([]string{"token", "add", name, "--role", "agent"}, tokenFlags...)...)
-	m.agent = harness.StartAgentWithToken(t, "chat-1", strings.TrimSpace(token),
-		"--app", "chat", "--region", "sa", "--addr", m.servers["chat-1"].Listener.Addr().String(), "--pop", m.near.API)
 }
 
 // runOffered runs a command of status as an operator does who pastes it. A command may fail, but must be valid.

@@ -63,8 +63,10 @@ func TestVisitorsFareWorse(t *testing.T) {
 	expect(400)
 	front.MustRun(t, "route", "set", "shop", "/old", "--status", "410")
 	front.MustRun(t, "route", "set", "shop", "/cart", "--allow", "192.0.2.0/24")
-	expect(0, "at "+front.Node+" for /cart in", "status 403", "after the change "+front.Node, "requests --app shop --status 403 --path /cart",
-		"edgeproxy undo "+front.Node+":")
+	expect(0, "at "+front.Node+" for /cart in", "status 403", "after the change "+front.Node, "requests --app shop --status 403 --path /cart")
+	if out := asked.MustRun(t, "status"); strings.Contains(out, "edgeproxy undo") {
+		t.Errorf("status offers an undo that opens a restricted path:\n%s", out)
+	}
 	front.Upgrade(t)
 	if err := front.AdoptNewProcess(t); err != nil {
 		t.Fatal(err)

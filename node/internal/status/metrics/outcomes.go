@@ -10,7 +10,8 @@ import (
 
 var (
 	descClients  = desc("app_clients_total", "Connections and HTTP requests at this POP, by outcome.", "app", "outcome")
-	descAppFails = desc("app_clients_failing", "1 for each POP of the mesh at which clients of the app fail (outage clients-fail), with the most frequent reason.", "pop", "app", "reason")
+	descAppFails = desc("app_clients_failing",
+		"1 for each POP of the mesh at which clients of the app fail (outage clients-fail), with the most frequent reason.", "pop", "app", "reason")
 	descWarning  = desc("warning", "1 for each warning of edgeproxy status, from all POPs. The id is its entry in the troubleshooting page.", "id", "severity", "subject")
 	descUnusable = desc("service_unusable", "1 if an app has a listener, but no backend in use or a rule that denies every client.", "app")
 )
