@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -16,6 +17,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
@@ -64,12 +66,8 @@ var singleFaults = map[string]singleFault{
 		cause: "token agents", effects: []string{"expired at", "chat: no backend can serve", "requests failed"},
 	},
 	"full-disk": {
-		inject: func(t *testing.T, m *fiveApps) {
-			m.NoBarrier = true
-			m.far.SetDiskFull(t, true)
-			m.near.MustRun(t, "service", "set", "wiki", "--max-connections", "4000")
-		},
-		cause: "cannot store changes", effects: []string{"disk is full"},
+		inject: func(t *testing.T, m *fiveApps) { m.keepDiskFull(t) },
+		cause:  "cannot store changes", effects: []string{"disk is full"},
 	},
 }
 
@@ -187,6 +185,27 @@ func (m *fiveApps) serve(t *testing.T, id, brokenPath string) string {
 	return s.Listener.Addr().String()
 }
 
+// keepDiskFull fills the far POP's disk, and changes a row each second. It also fills the room that a checkpoint frees.
+func (m *fiveApps) keepDiskFull(t *testing.T) {
+	m.NoBarrier = true
+	m.far.SetDiskFull(t, true)
+	log, err := os.Create(filepath.Join(m.far.Dir, "runaway.log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var writer sync.WaitGroup
+	t.Cleanup(writer.Wait)
+	writer.Go(func() {
+		defer log.Close()
+		for limit := 1000; loops.Sleep(t.Context(), time.Second); limit++ {
+			_, _ = log.Write(make([]byte, 1<<20)) // it fails when the disk is full
+			if err := m.near.Change(http.MethodPatch, "services/wiki", fmt.Sprintf(`{"max_connections":%d}`, limit)); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+}
+
 // runOffered runs a command of status as an operator does who pastes it. A command may fail, but must be valid.
 func (m *fiveApps) runOffered(t *testing.T, command string) {
 	if strings.HasPrefix(command, "undo ") {
@@ -227,15 +246,8 @@ func (m *fiveApps) visit(r visitorRequest, client int) bool {
 
 // keepVisiting sends a request twice a second until the test ends.
 func (m *fiveApps) keepVisiting(t *testing.T, r visitorRequest) {
-	ticker := time.NewTicker(time.Second / 2)
-	defer ticker.Stop()
-	for client := 0; ; client++ {
-		select {
-		case <-t.Context().Done():
-			return
-		case <-ticker.C:
-			m.visit(r, client)
-		}
+	for client := 0; loops.Sleep(t.Context(), time.Second/2); client++ {
+		m.visit(r, client)
 	}
 }
 
