@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -16,6 +17,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/cluster-tests/internal/harness"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
 )
 
@@ -59,18 +61,13 @@ var singleFaults = map[string]singleFault{
 	},
 	"expired-token": {
 		inject: func(t *testing.T, m *fiveApps) {
-			m.agent.Kill()
-			m.startAgent(t, "short", "--for", "4s")
+			m.near.SQL(t, fmt.Sprintf("INSERT INTO options VALUES ('tokens/agents/restrict_until_ms', '%d')", time.Now().UnixMilli()))
 		},
-		cause: "token short", effects: []string{"expired at", "chat: no backend can serve", "requests failed"},
+		cause: "token agents", effects: []string{"expired at", "chat: no backend can serve", "requests failed"},
 	},
 	"full-disk": {
-		inject: func(t *testing.T, m *fiveApps) {
-			m.NoBarrier = true
-			m.far.SetDiskFull(t, true)
-			m.near.MustRun(t, "service", "set", "wiki", "--max-connections", "4000")
-		},
-		cause: "cannot store changes", effects: []string{"disk is full"},
+		inject: func(t *testing.T, m *fiveApps) { m.keepDiskFull(t) },
+		cause:  "cannot store changes", effects: []string{"disk is full"},
 	},
 }
 
@@ -125,7 +122,6 @@ type fiveApps struct {
 	network   *harness.Network
 	near, far *harness.POP
 	servers   map[string]*httptest.Server // by backend
-	agent     *harness.Agent
 	client    *http.Client
 }
 
@@ -138,7 +134,9 @@ func startFiveApps(t *testing.T) *fiveApps {
 	m := &fiveApps{servers: map[string]*httptest.Server{}, client: &http.Client{Timeout: 3 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}}
 	m.Mesh, m.network = harness.PlanNetMesh(t, 2, "EDGEPROXY_HEALTH_CHECK=tcp interval=1s", "EDGEPROXY_HEARTBEAT_TTL_SECS=6")
 	m.near, m.far = m.POPs[0], m.POPs[1]
-	m.near.SetEnv("EDGEPROXY_TRUSTED_FORWARDERS", m.network.HostAddr())
+	for _, p := range m.POPs {
+		p.SetEnv("EDGEPROXY_TRUSTED_FORWARDERS", m.network.HostAddr())
+	}
 	m.far.MoveToSmallDisk(t)
 	m.Start(t)
 	file := "services:\n"
@@ -153,8 +151,8 @@ func startFiveApps(t *testing.T) *fiveApps {
 	path := filepath.Join(t.TempDir(), "mesh.yaml")
 	harness.Overwrite(t, path, []byte(file))
 	m.near.MustRun(t, "apply", path)
-	m.serve(t, "chat-1", "")
-	m.startAgent(t, "lasting")
+	token := strings.TrimSpace(m.near.MustRun(t, "token", "add", "agents", "--role", "agent"))
+	harness.StartAgentWithToken(t, "chat-1", token, "--app", "chat", "--region", "sa", "--addr", m.serve(t, "chat-1", ""), "--pop", m.near.API)
 	for _, app := range []string{"blog", "docs", "chat"} { // status must not blame these changes
 		m.near.MustRun(t, "service", "set", app, "--max-connections", "5000")
 	}
@@ -187,11 +185,25 @@ func (m *fiveApps) serve(t *testing.T, id, brokenPath string) string {
 	return s.Listener.Addr().String()
 }
 
-// startAgent registers the backend of chat with a new token.
-func (m *fiveApps) startAgent(t *testing.T, name string, tokenFlags ...string) {
-	token := m.near.MustRun(t, append([]string{"token", "add", name, "--role", "agent"}, tokenFlags...)...)
-	m.agent = harness.StartAgentWithToken(t, "chat-1", strings.TrimSpace(token),
-		"--app", "chat", "--region", "sa", "--addr", m.servers["chat-1"].Listener.Addr().String(), "--pop", m.near.API)
+// keepDiskFull fills the far POP's disk, and changes a row each second. It also fills the room that a checkpoint frees.
+func (m *fiveApps) keepDiskFull(t *testing.T) {
+	m.NoBarrier = true
+	m.far.SetDiskFull(t, true)
+	log, err := os.Create(filepath.Join(m.far.Dir, "runaway.log"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	var writer sync.WaitGroup
+	t.Cleanup(writer.Wait)
+	writer.Go(func() {
+		defer log.Close()
+		for limit := 1000; loops.Sleep(t.Context(), time.Second); limit++ {
+			_, _ = log.Write(make([]byte, 1<<20)) // it fails when the disk is full
+			if err := m.near.Change(http.MethodPatch, "services/wiki", fmt.Sprintf(`{"max_connections":%d}`, limit)); err != nil {
+				t.Error(err)
+			}
+		}
+	})
 }
 
 // runOffered runs a command of status as an operator does who pastes it. A command may fail, but must be valid.
@@ -234,15 +246,8 @@ func (m *fiveApps) visit(r visitorRequest, client int) bool {
 
 // keepVisiting sends a request twice a second until the test ends.
 func (m *fiveApps) keepVisiting(t *testing.T, r visitorRequest) {
-	ticker := time.NewTicker(time.Second / 2)
-	defer ticker.Stop()
-	for client := 0; ; client++ {
-		select {
-		case <-t.Context().Done():
-			return
-		case <-ticker.C:
-			m.visit(r, client)
-		}
+	for client := 0; loops.Sleep(t.Context(), time.Second/2); client++ {
+		m.visit(r, client)
 	}
 }
 
