@@ -7,6 +7,8 @@
 package httpmsg
 
 import (
+	"iter"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -15,19 +17,36 @@ import (
 // MaxHeaderBytes limits the header of a request, with its first line. docs/reference/http.md states it.
 const MaxHeaderBytes = 32 << 10
 
-// hopByHop are the headers that are about one connection, besides those that Connection names (RFC 9110, 7.6.1).
-var hopByHop = []string{"Connection", "Keep-Alive", "Proxy-Authenticate", "Proxy-Authorization", "Proxy-Connection", "Te", "Trailer", "Transfer-Encoding", "Upgrade"}
+// IsHopByHop reports whether a header is about one connection even if Connection does not name it (RFC 9110, 7.6.1).
+func IsHopByHop(name string) bool {
+	switch name {
+	case "Connection", "Keep-Alive", "Proxy-Authenticate", "Proxy-Authorization", "Proxy-Connection", "Te", "Trailer", "Transfer-Encoding", "Upgrade":
+		return true
+	}
+	return false
+}
 
-// RemoveHopByHop removes the headers that are about one connection.
-func RemoveHopByHop(h http.Header) {
-	if listed := h["Connection"]; len(listed) != 1 || listed[0] != "keep-alive" { // the usual value names a header of hopByHop
-		for _, name := range ListItems(h, "Connection") {
+// RemoveListed removes the headers that Connection names. The caller must also drop those for which IsHopByHop holds.
+func RemoveListed(h http.Header) {
+	for name := range Items(h, "Connection") {
+		if name != "keep-alive" { // the usual value; IsHopByHop covers it, and Del would allocate
 			h.Del(name)
 		}
 	}
-	for _, name := range hopByHop {
-		delete(h, name)
+}
+
+// RemoveHopByHop removes the headers that are about one connection.
+func RemoveHopByHop(h http.Header) {
+	RemoveListed(h)
+	maps.DeleteFunc(h, func(name string, _ []string) bool { return IsHopByHop(name) })
+}
+
+// First is h.Get for a canonical name, which saves the check of its spelling.
+func First(h http.Header, name string) string {
+	if values := h[name]; len(values) > 0 {
+		return values[0]
 	}
+	return ""
 }
 
 // RespellWebSocket gives the headers of a WebSocket's handshake the spelling of RFC 6455, which net/http has
@@ -41,19 +60,28 @@ func RespellWebSocket(h http.Header) {
 	}
 }
 
-// ListItems returns the items of a header that is a list.
-func ListItems(h http.Header, name string) []string {
-	if h[name] == nil {
-		return nil
+// Items yields the items of a header that is a list.
+func Items(h http.Header, name string) iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for _, line := range h[name] {
+			for item := range strings.SplitSeq(line, ",") {
+				if !yield(strings.TrimSpace(item)) {
+					return
+				}
+			}
+		}
 	}
-	items := strings.Split(strings.Join(h[name], ","), ",")
-	for i := range items {
-		items[i] = strings.TrimSpace(items[i])
-	}
-	return items
 }
+
+// ListItems returns Items as a slice.
+func ListItems(h http.Header, name string) []string { return slices.Collect(Items(h, name)) }
 
 // HasItem reports whether a header that is a list has an item, in any case.
 func HasItem(h http.Header, name, item string) bool {
-	return slices.ContainsFunc(ListItems(h, name), func(s string) bool { return strings.EqualFold(s, item) })
+	for s := range Items(h, name) {
+		if strings.EqualFold(s, item) {
+			return true
+		}
+	}
+	return false
 }

@@ -122,12 +122,12 @@ func repair(head []byte) (raw rawHeader) {
 			hasBlank = len(name) < colon
 		}
 		switch {
-		case bytes.EqualFold(name, []byte("Connection")):
+		case isNamed(name, "Connection"):
 			raw.connection = append(raw.connection, string(bytes.TrimSpace(value)))
-		case bytes.EqualFold(name, []byte("Transfer-Encoding")):
+		case isNamed(name, "Transfer-Encoding"):
 			raw.hasTransferEncoding = true
 			continue
-		case hasBlank && bytes.EqualFold(name, []byte("Content-Length")):
+		case hasBlank && isNamed(name, "Content-Length"):
 			if parseLength(strings.Trim(string(value), " \t\r\n")) < 0 {
 				continue
 			}
@@ -138,6 +138,10 @@ func repair(head []byte) (raw rawHeader) {
 		}
 	}
 	return raw
+}
+
+func isNamed(name []byte, want string) bool {
+	return len(name) == len(want) && bytes.EqualFold(name, []byte(want))
 }
 
 // parseLength returns the value of a Content-Length, or -1 if it is invalid.

@@ -5,8 +5,6 @@ import (
 	"net"
 	"net/http"
 	"sync/atomic"
-
-	"github.com/edgeproxy/edgeproxy/internal/sys"
 )
 
 // ResponseBody is the Body of a response by HTTP/1.1. At its end it gives the connection back to the pool.
@@ -52,11 +50,10 @@ func (b *ResponseBody) HasArrived(length int64) bool {
 
 // HasReachedSocket is like HasArrived, but also asks the kernel.
 func (b *ResponseBody) HasReachedSocket(length int64) bool {
-	unread := 0
-	if !b.HasArrived(length) && b.conn.socket != nil {
-		_ = b.conn.socket.Control(func(fd uintptr) { unread = sys.Unread(int(fd)) }) // if it fails, so does the read
+	if length < 0 {
+		return false
 	}
-	return length >= 0 && b.HasArrived(max(length-int64(unread), 0))
+	return b.HasArrived(length) || int64(b.conn.in.Buffered()+b.conn.unread()) >= length
 }
 
 // Upgraded returns the connection of a response 101, and a reader of all that follows the header.
