@@ -14,24 +14,54 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// BenchmarkHTTP gets a page of 1 KB again and again, on one connection without TLS. The client and the backend
-// allocate nothing. The CPU time includes theirs, so use it only to compare.
-func BenchmarkHTTP(b *testing.B) {
-	for _, client := range []struct {
-		name  string
-		start func(net.Conn, *bufio.Reader) (get func() error)
-	}{{"1.1", startHTTP1}, {"2", startHTTP2}} {
-		b.Run(client.name, func(b *testing.B) {
-			backend := scriptedBackend(b, func(c net.Conn, in *bufio.Reader) {
-				context.AfterFunc(b.Context(), func() { c.Close() })
-				servePages(c, in)
+// pageClients get a page of 1 KB again and again, on one connection without TLS. They and the backend allocate nothing.
+var pageClients = []struct {
+	name           string
+	start          func(net.Conn, *bufio.Reader) (get func() error)
+	maxAllocations float64 // of a request, with those of net/http
+}{{"1.1", startHTTP1, 42}, {"2", startHTTP2, 62}}
+
+// connectToPages starts a site whose backend runs servePages, and returns a connection to it.
+func connectToPages(t testing.TB) net.Conn {
+	backend := scriptedBackend(t, func(c net.Conn, in *bufio.Reader) {
+		context.AfterFunc(t.Context(), func() { c.Close() })
+		servePages(c, in)
+	})
+	r := startSites(t, setup{quiet: true, targets: []target{backend}}, plainSite)
+	conn, err := net.Dial("tcp", r.addr.String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	return conn
+}
+
+// A new feature must allocate nothing for the requests that do not use it.
+func TestPlainGETHasFewAllocations(t *testing.T) {
+	if raceEnabled {
+		t.Skip("the race detector drops the items of a sync.Pool")
+	}
+	for _, client := range pageClients {
+		t.Run(client.name, func(t *testing.T) {
+			conn := connectToPages(t)
+			get := client.start(conn, bufio.NewReader(conn))
+			allocations := testing.AllocsPerRun(500, func() {
+				if err := get(); err != nil {
+					t.Fatal(err)
+				}
 			})
-			r := startSites(b, setup{quiet: true, targets: []target{backend}}, plainSite)
-			conn, err := net.Dial("tcp", r.addr.String())
-			if err != nil {
-				b.Fatal(err)
+			if allocations > client.maxAllocations {
+				t.Errorf("a request makes %v allocations, want at most %v; BenchmarkHTTP with -memprofile shows where", allocations, client.maxAllocations)
 			}
-			defer conn.Close()
+		})
+	}
+}
+
+// The CPU time includes that of the client and the backend, so use it only to compare.
+func BenchmarkHTTP(b *testing.B) {
+	for _, client := range pageClients {
+		b.Run(client.name, func(b *testing.B) {
+			conn := connectToPages(b)
 			get, before := client.start(conn, bufio.NewReader(conn)), usedCPU()
 			b.ReportAllocs()
 			for b.Loop() {

@@ -36,7 +36,7 @@ func TestIdleStreamsHoldNoBuffer(t *testing.T) {
 	var x exchange
 	var response, request endedBody
 	x.trace.isStream = true
-	_, _, err := x.readPiece(&response, -1)
+	_, _, err := x.readPiece(&response, -1, false)
 	copyErr := spool.CopyStream(io.Discard, &request)
 	if response.buffer+request.buffer != 0 || err != io.EOF || copyErr != nil {
 		t.Errorf("the response waits with %d bytes (%v), the request with %d (%v)", response.buffer, err, request.buffer, copyErr)

@@ -46,11 +46,11 @@ func (x *exchange) abortLocked(why *failure.Error) {
 	x.cancel(why)
 	x.lastActive = time.Now() // the page gets its time
 	if begun || !x.body.complete.Load() {
-		_ = x.response.control.SetReadDeadline(pastDeadline) // fails only if the connection is closed
+		_ = x.response.control().SetReadDeadline(pastDeadline) // fails only if the connection is closed
 	}
 	if begun && x.route.isCall {
-		_ = x.response.control.SetWriteDeadline(time.Now().Add(statusTime))
+		_ = x.response.control().SetWriteDeadline(time.Now().Add(statusTime))
 	} else if begun {
-		_ = x.response.control.SetWriteDeadline(pastDeadline)
+		_ = x.response.control().SetWriteDeadline(pastDeadline)
 	}
 }

@@ -38,6 +38,7 @@ type rig struct {
 	t           *testing.T
 	server      *web.Server
 	router      *route.Router
+	store       *spool.Store
 	affinity    *affinity.Addresses
 	listener    *web.Listener
 	site        *web.Site
@@ -69,8 +70,9 @@ func inBubble(t *testing.T, service mesh.Service, through string, test func(*rig
 		meshtest.EditBackends(&snap.Backends, func(all []mesh.Backend) { all[0].Through = through })
 		router := route.NewRouter(r.affinity)
 		router.Update(snap, time.Now())
+		r.store = spool.NewStore(t.TempDir(), limits, r)
 		server := web.NewServer(web.Config{Router: router, Overdue: &overdue.Monitor{Router: router}, Finder: search.NewFinder(router), Dialer: r, Gate: r,
-			Guard: access.NewGuard(time.Now()), Store: spool.NewStore(t.TempDir(), limits, r)}, zerolog.Nop())
+			Guard: access.NewGuard(time.Now()), Store: r.store}, zerolog.Nop())
 		server.Configure(web.Settings{Attempts: 3, IdleTimeout: time.Hour, ClientIdle: 75 * time.Second, BodyTimeout: 30 * time.Second})
 		service.App, service.HTTP = "web", mesh.HTTP1
 		r.server, r.router = server, router
