@@ -27,6 +27,8 @@ type singleFault struct {
 	cause   string   // words of the first line of the first warning
 	effects []string // words of that warning, for which the test waits; the first ones are in its text
 	undoes  bool     // status offers an undo, and it repairs all apps; otherwise it offers none
+
+	hasNoCommand bool // the remedy is not one of edgeproxy
 }
 
 var singleFaults = map[string]singleFault{
@@ -67,7 +69,7 @@ var singleFaults = map[string]singleFault{
 	},
 	"full-disk": {
 		inject: func(t *testing.T, m *fiveApps) { m.keepDiskFull(t) },
-		cause:  "cannot store changes", effects: []string{"disk is full"},
+		cause:  "cannot store changes", effects: []string{"disk is full"}, hasNoCommand: true,
 	},
 }
 
@@ -98,14 +100,25 @@ func TestFirstWarningNamesTheFault(t *testing.T) {
 				t.Fatalf("only these requests work after a single fault: %v", working)
 			}
 			var commands sync.WaitGroup // a probe of a dead app waits for its timeout
-			for _, match := range offeredCommand.FindAllStringSubmatch(all, -1) {
-				commands.Go(func() { m.runOffered(t, match[1]) })
+			offered := offeredCommand.FindAllStringSubmatch(all, -1)
+			if hasNone := len(offered) == 0; hasNone != fault.hasNoCommand {
+				t.Errorf("status offers the commands %q:\n%s", offered, all)
+			}
+			for _, match := range offered {
+				commands.Go(func() { m.runOffered(t, match[1], working) })
 			}
 			commands.Wait()
-			if fault.undoes {
-				working = visitorRequests()
+			if !fault.undoes {
+				m.waitUntilServed(t, working, "after the commands of status")
+				return
 			}
-			m.waitUntilServed(t, working, "after the commands of status")
+			m.waitUntilServed(t, visitorRequests(), "after the undo")
+			m.near.WaitFor(t, func() error {
+				if code, stdout, _ := m.near.Run(t, "status", "--fail-on", "outage"); code != 0 {
+					return fmt.Errorf("the outage outlasts the undo:\n%s", stdout)
+				}
+				return nil
+			})
 		})
 	}
 }
@@ -206,14 +219,15 @@ func (m *fiveApps) keepDiskFull(t *testing.T) {
 	})
 }
 
-// runOffered runs a command of status as an operator does who pastes it. A command may fail, but must be valid.
-func (m *fiveApps) runOffered(t *testing.T, command string) {
+// runOffered runs a command of status as an operator does who pastes it. Only the probe of an app that lacks a working request may fail.
+func (m *fiveApps) runOffered(t *testing.T, command string, working []visitorRequest) {
 	if strings.HasPrefix(command, "undo ") {
 		command += " --yes"
 	}
 	command, _, _ = strings.Cut(command, "#")
 	code, stdout, stderr := m.near.Run(t, strings.Fields(strings.ReplaceAll(command, "'", ""))...)
-	if code != 0 && code != 1 {
+	isProbedAndFails := func(r visitorRequest) bool { return command == "probe "+r.app && !slices.Contains(working, r) }
+	if mayFail := code == 1 && slices.ContainsFunc(visitorRequests(), isProbedAndFails); code != 0 && !mayFail {
 		t.Errorf("%s exits with %d:\n%s%s", command, code, stdout, stderr)
 	}
 }

@@ -2,19 +2,23 @@ package outcome
 
 import "time"
 
-// FailingApp follows whether a change has taken the regular clients off the app that has failed last. No client can
+// FailingApp follows whether a change has taken the regular clients off the only app that has failed. No client can
 // show then that the failures have ended. The fields are exported for encoding/gob.
 type FailingApp struct {
-	Name       string
-	HasClients bool   // at the last Update
-	LeftAt     second // when it lost its clients; 0 if it has not, or if a later client has failed there
+	Name        string
+	IsOneOfMany bool   // another app has failed before it, and may still do so
+	HasClients  bool   // at the last Update
+	LostAt      second // when it lost its clients; 0 if it has not, or if a later client has failed there
 }
 
 // AddFailure records that an app has failed a request, which began at the given time.
 func (a *FailingApp) AddFailure(name string, began time.Time) {
-	isAfterChange := a.IsLeft() && began.Unix() > int64(a.LeftAt)
-	if name != a.Name || isAfterChange {
+	isAfterChange := a.LostClients() && began.Unix() > int64(a.LostAt)
+	switch {
+	case a.Name == "" || isAfterChange:
 		*a = FailingApp{Name: name}
+	case name != a.Name:
+		*a = FailingApp{Name: name, IsOneOfMany: true}
 	}
 }
 
@@ -22,15 +26,15 @@ func (a *FailingApp) AddFailure(name string, began time.Time) {
 func (a *FailingApp) Update(hasClients bool, now time.Time) {
 	switch {
 	case hasClients:
-		a.LeftAt = 0
+		a.LostAt = 0
 	case a.HasClients:
-		a.LeftAt = second(now.Unix())
+		a.LostAt = second(now.Unix())
 	}
 	a.HasClients = hasClients
 }
 
-// IsLeft reports whether the app has lost its regular clients since its last failure.
-func (a FailingApp) IsLeft() bool { return a.LeftAt != 0 }
+// LostClients reports whether the app has lost its regular clients since its last failure, and no other app has failed.
+func (a FailingApp) LostClients() bool { return a.LostAt != 0 && !a.IsOneOfMany }
 
 // UpdateFailingApps updates the FailingApp of each outage, for the next Judge. hasClients reports whether the site
 // sends regular clients to an app.

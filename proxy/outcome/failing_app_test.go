@@ -8,7 +8,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/proxy/outcome"
 )
 
-func TestAppIsLeftFromAChangeUntilTheNextFailure(t *testing.T) {
+func TestAppHasLostItsClientsFromAChangeUntilTheNextFailure(t *testing.T) {
 	site, now := new(outcome.Site), time.Unix(1e9, 0)
 	order := func(app string, status int, began time.Time) {
 		for client := range 7 {
@@ -17,13 +17,13 @@ func TestAppIsLeftFromAChangeUntilTheNextFailure(t *testing.T) {
 			site.Add(&v)
 		}
 	}
-	expect := func(when, servingApp string, wantLeft bool) {
+	expect := func(when, servingApp string, wantLost bool) {
 		t.Helper()
 		now = now.Add(3 * time.Second)
 		site.UpdateFailingApps(func(app string) bool { return app == servingApp }, now)
 		all := site.Judge(now).Outages
-		if len(all) == 0 || slices.ContainsFunc(all, func(o outcome.Outage) bool { return o.FailingApp.IsLeft() != wantLeft }) {
-			t.Fatalf("%s: want left %t, got %+v", when, wantLeft, all)
+		if len(all) == 0 || slices.ContainsFunc(all, func(o outcome.Outage) bool { return o.FailingApp.LostClients() != wantLost }) {
+			t.Fatalf("%s: want lost clients: %t, got %+v", when, wantLost, all)
 		}
 	}
 	order("shop", 200, now)
@@ -45,6 +45,31 @@ func TestAppIsLeftFromAChangeUntilTheNextFailure(t *testing.T) {
 	expect("after the second undo", "shop", true)
 	order("shop", 500, now)
 	expect("the old version fails too", "shop", false)
+}
+
+func TestRemovalOfOneOfTwoFailingAppsEndsNothing(t *testing.T) {
+	var a outcome.FailingApp
+	now := time.Unix(1e9, 0)
+	for _, app := range []string{"shop", "next", "next"} {
+		a.AddFailure(app, now)
+		a.Update(true, now)
+	}
+	a.Update(false, now)
+	if a.LostClients() {
+		t.Errorf("got %+v", a)
+	}
+}
+
+func TestSiteKnowsWhereARequestHasFoundNoBackend(t *testing.T) {
+	site := new(outcome.Site)
+	site.Add(new(request(1, "GET", "/", 200)))
+	v := request(2, "GET", "/gpu", 503)
+	v.Outcome, v.App = outcome.NoBackend, "gpu"
+	site.Add(&v)
+	site.Add(&v)
+	if got := site.Judge(time.Now()).NoBackendFor; !slices.Equal(got, []string{"gpu"}) {
+		t.Errorf("got %q", got)
+	}
 }
 
 func TestSiteKnowsBelowWhichPathsItHasServed(t *testing.T) {

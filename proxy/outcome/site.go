@@ -36,6 +36,7 @@ type Site struct {
 	visits, misses uint64 // since the process started
 	hasFailed      bool   // see Visit.showsFault
 	assets         missingAssets
+	noBackendFor   []string // the targets for which a request has found no backend; only appended to
 }
 
 // Add counts a visit. It allocates only for a new part. It never waits: a busy site is judged by a sample.
@@ -54,6 +55,9 @@ func (s *Site) Add(v *Visit) {
 		b.known = s.past.Paths.touch(hash, v.Grade == Good)
 		b.lacksAssets = v.IsAsset && s.assets.add(v, hash)
 		s.hasFailed = s.hasFailed || v.showsFault()
+		if v.Outcome == NoBackend && len(s.noBackendFor) < maxParts && !slices.Contains(s.noBackendFor, v.App) {
+			s.noBackendFor = append(s.noBackendFor, v.App)
+		}
 		s.addRequestLocked(v, &b, site)
 		if v.IsHome && v.Grade == Good && len(v.Host) < maxNameBytes {
 			s.past.addHome(v)
@@ -158,6 +162,8 @@ type Verdict struct {
 	Gone     []string // paths that have answered 404 for a day
 	Unserved bool     // it has had requests, and has served none
 	Misses   uint64   // failures that did not count; the past of another POP may know their paths
+
+	NoBackendFor []string // the site or the targets of its routes, if a request has found no backend there since the process started
 }
 
 // Judge sets the site's clock and returns its state. Call it once a second.
@@ -171,7 +177,7 @@ func (s *Site) Judge(at time.Time) Verdict {
 	}
 	site := s.past.site()
 	isNew := !site.exists() && !s.past.Accepted
-	v := Verdict{Misses: s.misses, Unserved: isNew && (s.hasFailed || s.misses >= minUnserved)}
+	v := Verdict{Misses: s.misses, NoBackendFor: s.noBackendFor, Unserved: isNew && (s.hasFailed || s.misses >= minUnserved)}
 	for key, p := range s.past.Places {
 		switch r := &p.Run; {
 		case r.Score > 0 && p.isOver(site, now):

@@ -31,9 +31,9 @@ type Findings struct {
 
 // BackendFailure says that a backend fails most of its clients, while the others of its service serve.
 type BackendFailure struct {
-	ID, App string
-	Reason  outcome.Outcome
-	IsLeft  bool // a change has taken the regular clients off the app since the last failure
+	ID, App     string
+	Reason      outcome.Outcome
+	LostClients bool // a change has taken the regular clients off the app since the last failure
 
 	callStatus string // of its service
 }
@@ -95,19 +95,23 @@ func (f *finder) find(h *history, snap *mesh.Snapshot, now time.Time) *Findings 
 		}
 	}
 	usable := map[string][]*mesh.Backend{} // by service
+	hasClients := map[string]bool{}        // by app
 	for id, streak := range f.router.Streaks() {
 		state := f.follow(streak, before, now)
 		b, known := snap.Backend(id)
 		if known {
+			if _, isCached := hasClients[b.App]; !isCached {
+				hasClients[b.App] = hasRegularClients(snap, b.App)
+			}
 			state.app.AddFailure(b.App, state.moved.Add(-countDelay))
-			state.app.Update(hasRegularClients(snap, b.App), now)
+			state.app.Update(hasClients[b.App], now)
 			f.streaks[streak] = state
 		}
 		reason := streak.Verdict()
 		named := known && b.IsEnabled() && !b.Draining && state.othersServe(f.others(b, usable, snap, now)) && reason != outcome.Served
 		if named && !f.isDown(b, now) {
 			counter := f.server.Clients().Of(cmp.Or(snap.NamedBy[b.App], b.App))
-			found.Backends = append(found.Backends, BackendFailure{id, b.App, reason, state.app.IsLeft(), counter.CallStatus()})
+			found.Backends = append(found.Backends, BackendFailure{id, b.App, reason, state.app.LostClients(), counter.CallStatus()})
 		}
 		f.router.SetBroken(id, named && reason == outcome.Closed)
 	}

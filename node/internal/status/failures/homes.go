@@ -127,7 +127,7 @@ func (r report) addHomes(down map[string]Failure) {
 		maps.DeleteFunc(r.failing, func(site string, bySite Failure) bool { return site != app && bySite.target == app })
 		byVisitors, fails := r.failing[app]
 		isWider := byVisitors.Extent == api.Partial && f.Extent == api.Total
-		isWorse := isWider || byVisitors.LeftApp != ""
+		isWorse := isWider || byVisitors.FormerApp != ""
 		if isWorse || !fails && len(r.failing) < maxFailing {
 			r.failing[app] = f
 		}

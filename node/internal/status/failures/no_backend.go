@@ -41,9 +41,10 @@ func (f Failure) Cause() string {
 	return cmp.Or(detailCauses[f.Detail], outcome.Cause(f.Reason))
 }
 
-// ReachesNoBackend reports whether the clients find no backend, or cannot connect to one.
+// ReachesNoBackend reports whether the clients find no backend, or cannot connect to one. Full backends do not count, because they work.
 func (f Failure) ReachesNoBackend() bool {
-	return f.Reason == outcome.NoBackend.String() || f.Reason == outcome.ConnectFailed.String()
+	findsNone := f.Reason == outcome.NoBackend.String() && f.Detail != backendsFull
+	return findsNone || f.Reason == outcome.ConnectFailed.String()
 }
 
 // IsOfWaits reports whether the clients wait in vain. They also do that while the POP looks for a backend.

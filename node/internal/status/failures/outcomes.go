@@ -78,7 +78,8 @@ func (m *Monitor) Run(ctx context.Context, checker HomeChecker, onChange func())
 			r.queues = queuesOf(m.server.Requests())
 			found.homesDown = len(down)
 			m.addDetails(r, snap, now)
-			if m.findings.Store(found); m.publish(r, &h, now) {
+			before := m.findings.Swap(found)
+			if m.publish(r, &h, now) || hasNewNoBackend(before.Sites, found.Sites) {
 				onChange()
 			}
 		}
@@ -96,7 +97,7 @@ func (m *Monitor) publish(r report, h *history, now time.Time) bool {
 	}
 	m.latest.Store(&r)
 	r.setNotes(m.router)
-	return !maps.EqualFunc(r.failing, before.failing, func(a, b Failure) bool { return a.Reason == b.Reason && a.LeftApp == b.LeftApp })
+	return !maps.EqualFunc(r.failing, before.failing, func(a, b Failure) bool { return a.Reason == b.Reason && a.FormerApp == b.FormerApp })
 }
 
 // Totals returns the counts of each app since this process started. Hits of the cache count as served.

@@ -24,11 +24,11 @@ type Failure struct {
 	Status       int
 	Place, Where string // the name of its place, and all places for people
 
-	Last    uint32 // Unix time of the last failure of an outcome.Outage; 0 if unknown
-	Detail  string // why clients find no backend, the gRPC status of server errors, or ""; see Cause
-	Extent  string // api.Partial or api.Total
-	LeftApp string // the failing app, if a change has taken the regular clients off it since; the failure is only a risk then
-	target  string // the app whose backends have failed a site, or ""; it is not sent
+	Last      uint32 // Unix time of the last failure of an outcome.Outage; 0 if unknown
+	Detail    string // why clients find no backend, the gRPC status of server errors, or ""; see Cause
+	Extent    string // api.Partial or api.Total
+	FormerApp string // the failing app, if a change has taken the regular clients off it since; the failure is only a risk then
+	target    string // the app whose backends have failed a site, or ""; it is not sent
 }
 
 func extent(mostFail bool) string {
@@ -60,7 +60,7 @@ func (r report) setNotes(router *route.Router) {
 		clients = append(clients, reports.Note{Text: fmt.Sprintf(clientsFormat, r.lastSeconds, r.lastMinute)})
 	}
 	for app, f := range r.failing {
-		text := fmt.Sprintf(failingFormat, f.Served, f.Failed, f.Seconds, f.Reason, f.Since, f.Status, f.Place, f.Where, f.Detail, f.Last, f.Extent, f.LeftApp)
+		text := fmt.Sprintf(failingFormat, f.Served, f.Failed, f.Seconds, f.Reason, f.Since, f.Status, f.Place, f.Where, f.Detail, f.Last, f.Extent, f.FormerApp)
 		failing = append(failing, reports.Note{App: app, Text: text})
 	}
 	router.SetNotes(clientsTopic, clients)
@@ -77,7 +77,7 @@ func parseReport(peer reports.Report) report {
 	for _, n := range peer.Notes[failingTopic] {
 		var f Failure
 		values, _ := fmt.Sscanf(n.Text, failingFormat, &f.Served, &f.Failed, &f.Seconds, &f.Reason,
-			&f.Since, &f.Status, &f.Place, &f.Where, &f.Detail, &f.Last, &f.Extent, &f.LeftApp)
+			&f.Since, &f.Status, &f.Place, &f.Where, &f.Detail, &f.Last, &f.Extent, &f.FormerApp)
 		if values >= neededValues && len(r.failing) < maxFailing {
 			r.failing[strings.ToValidUTF8(n.App, "\uFFFD")] = f
 		}

@@ -27,14 +27,24 @@ func judgeSites(sites map[string]*outcome.Site, snap *mesh.Snapshot, now time.Ti
 	return all
 }
 
+// hasNewNoBackend reports whether a site has had its first request that finds no backend at one of its targets.
+func hasNewNoBackend(before, sites map[string]outcome.Verdict) bool {
+	for app, v := range sites {
+		if len(v.NoBackendFor) > len(before[app].NoBackendFor) {
+			return true
+		}
+	}
+	return false
+}
+
 // HasServedBelow is outcome.Site.HasServedBelow for the site of an app with HTTP.
 func (m *Monitor) HasServedBelow(site, path string) bool {
 	return m.server.Clients().Of(site).Site.HasServedBelow(path)
 }
 
-// withoutLeft omits the outages whose app has lost its clients, unless that holds for all.
-func withoutLeft(all []outcome.Outage) []outcome.Outage {
-	if rest := slices.DeleteFunc(slices.Clone(all), func(o outcome.Outage) bool { return o.FailingApp.IsLeft() }); len(rest) > 0 {
+// withoutFormerApps omits the outages whose app has lost its clients, unless that holds for all.
+func withoutFormerApps(all []outcome.Outage) []outcome.Outage {
+	if rest := slices.DeleteFunc(slices.Clone(all), func(o outcome.Outage) bool { return o.FailingApp.LostClients() }); len(rest) > 0 {
 		return rest
 	}
 	return all
@@ -47,19 +57,19 @@ func (r report) addOutages(sites map[string]outcome.Verdict, snap *mesh.Snapshot
 		if len(v.Outages) == 0 {
 			continue
 		}
-		v.Outages = withoutLeft(v.Outages)
+		v.Outages = withoutFormerApps(v.Outages)
 		o := v.Outages[0]
 		if _, fails := r.failing[o.App]; fails || isChosenByRule(snap, site, o.App) {
 			site = o.App
 		}
 		f, fails := r.failing[site]
 		isNew := !fails && len(r.failing) < maxFailing
-		replacesRisk := f.LeftApp != "" && !o.FailingApp.IsLeft() // two sites can lead to one app
+		replacesRisk := f.FormerApp != "" && !o.FailingApp.LostClients() // two sites can lead to one app
 		if isNew || replacesRisk {
 			f = Failure{Reason: o.Reason(), Served: o.Served, Failed: o.Failed, Seconds: int(now.Sub(o.Since).Seconds()), target: o.App}
 			f.Extent = extent(slices.ContainsFunc(v.Outages, failsMostOfSite))
-			if o.FailingApp.IsLeft() {
-				f.LeftApp = o.FailingApp.Name
+			if o.FailingApp.LostClients() {
+				f.FormerApp = o.FailingApp.Name
 			}
 		}
 		if f.Reason == o.Reason() {

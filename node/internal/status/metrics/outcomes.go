@@ -26,7 +26,7 @@ func (c *collector) outcomes(out page) {
 		}
 	}
 	for _, f := range c.parts.Outcomes.Failing(time.Now()) {
-		if f.LeftApp == "" {
+		if f.FormerApp == "" {
 			out.gauge(descAppFails, 1, f.POP, f.App, f.Reason)
 		}
 	}

@@ -100,9 +100,9 @@ func (v *view) currentFailures() []failures.Failure {
 	all := slices.DeleteFunc(slices.Clone(v.Outcomes.Failing(v.now)), v.isEndedByDrain)
 	stillFails := map[string]bool{}
 	for _, f := range all {
-		stillFails[f.App] = stillFails[f.App] || f.LeftApp == ""
+		stillFails[f.App] = stillFails[f.App] || f.FormerApp == ""
 	}
-	return slices.DeleteFunc(all, func(f failures.Failure) bool { return f.LeftApp != "" && stillFails[f.App] })
+	return slices.DeleteFunc(all, func(f failures.Failure) bool { return f.FormerApp != "" && stillFails[f.App] })
 }
 
 // worseExtent returns the extent of an outage at two POPs. An unknown one is never the worse one.
@@ -133,8 +133,8 @@ func failingBackends(v *view) []api.Warning {
 		}
 		w := api.Warning{App: b.App, Subject: b.ID, Command: withRequests(v, b.App, "--backend "+shellescape.Quote(b.ID), drainCommand(v.snap, b.ID)),
 			Text: fmt.Sprintf("%s: the backend %s fails most of its clients, while others serve: %s", cmp.Or(b.App, "(no app)"), b.ID, cause)}
-		if b.IsLeft {
-			w.Severity, w.Text = risk, w.Text+leftClause(b.App)
+		if b.LostClients {
+			w.Severity, w.Text = risk, w.Text+lostClientsClause(b.App)
 		}
 		all = append(all, w)
 	}

@@ -15,6 +15,7 @@ import (
 func (p *fakePOP) describeAll(snap *mesh.Snapshot) string {
 	p.facts.Listener, p.facts.HasZones = DefaultListener{Addr: ":8080"}, true
 	p.router.Update(snap, time.Now())
+	p.tracker.emptyApps = emptyApps{} // a new POP cannot know which apps have had backends or visitors
 	v := p.tracker.update(func(*kind) bool { return false })
 	var lines []string
 	for i := range kinds {

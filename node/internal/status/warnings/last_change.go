@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/crdt/history"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
@@ -61,10 +62,10 @@ func lastChange(v *view, app string, t time.Time) (_ history.Change, later []his
 	return history.Change{}, nil, false
 }
 
-// changeBefore cites the last change before the failures of an app's clients, and returns the undo that can repair them.
-// Each may be "". If clients reach no backend, it cites only a switch to an app that has gone down right afterwards.
-// Package losses and lastChangeOfBackend find the other changes that can cause that.
-func changeBefore(v *view, f failures.Failure, hasOtherCause bool) (clause, undo string) {
+// changeBefore cites the last change before the failures of an app's clients, and returns the undo that can repair them, or else
+// the command that shows the change. Each may be "". If clients reach no backend, it cites only a switch to an app that
+// has gone down right afterwards. Package losses and lastChangeOfBackend find the other changes that can cause that.
+func changeBefore(v *view, f failures.Failure, hasOtherCause bool) (clause, command string) {
 	began := time.Unix(int64(f.Since), 0)
 	c, later, found := lastChange(v, f.App, began)
 	if !found {
@@ -74,10 +75,10 @@ func changeBefore(v *view, f failures.Failure, hasOtherCause bool) (clause, undo
 		return "", ""
 	}
 	clause, canUndo := cite(c, began, later)
-	if !canUndo || hasOtherCause || f.LeftApp != "" {
+	if !canUndo || hasOtherCause || f.FormerApp != "" {
 		return clause, ""
 	}
-	return clause, repairingUndo(v, c, later)
+	return clause, cmp.Or(repairingUndo(v, c, later), "edgeproxy history "+shellescape.Quote(c.ID))
 }
 
 // isSwitchToDownApp reports whether a change shortly before t has given more clients to an app that is down now.

@@ -2,11 +2,14 @@ package warnings
 
 import (
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/gossip/protocol"
 	"github.com/edgeproxy/edgeproxy/health/monitor"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/failures"
+	"github.com/edgeproxy/edgeproxy/proxy/outcome"
 	"github.com/edgeproxy/edgeproxy/proxy/retry"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 )
@@ -18,16 +21,22 @@ func (p *fakePOP) severities(kind string) (all string) {
 	return all
 }
 
-func TestMissingBackendIsARiskOnlyIfNoPOPHasServedAVisitorThere(t *testing.T) {
+func TestMissingBackendIsARiskOnlyIfNoPOPHasHadAVisitorThere(t *testing.T) {
 	for name, c := range map[string]struct {
 		setUp func(*fakePOP)
 		want  string
 	}{
-		"a new path":                  {func(p *fakePOP) { p.served = map[string]bool{"shop": true} }, risk},
-		"this POP has served it":      {func(p *fakePOP) { p.served = map[string]bool{"shop/gpu": true} }, outage},
-		"another POP has served it":   {func(p *fakePOP) { p.peer.served = map[string]bool{"shop/gpu": true} }, outage},
-		"its backend is disabled":     {func(p *fakePOP) { p.addBackend("gpu-1", "gpu", "healthy", int64(0)) }, outage},
-		"a silent POP may have":       {func(p *fakePOP) { p.third.Alive, p.third.Failed = false, true }, outage},
+		"a new path":                {func(p *fakePOP) { p.served = map[string]bool{"shop": true} }, risk},
+		"this POP has served it":    {func(p *fakePOP) { p.served = map[string]bool{"shop/gpu": true} }, outage},
+		"another POP has served it": {func(p *fakePOP) { p.peer.served = map[string]bool{"shop/gpu": true} }, outage},
+		"its backend is disabled":   {func(p *fakePOP) { p.addBackend("gpu-1", "gpu", "healthy", int64(0)) }, outage},
+		"a POP is silent":           {func(p *fakePOP) { p.third.Alive, p.third.Failed = false, true }, risk},
+		"a visitor has failed there": {func(p *fakePOP) {
+			p.peer.findings.Sites = map[string]outcome.Verdict{"shop": {NoBackendFor: []string{"gpu"}}}
+		}, outage},
+		"one has failed elsewhere": {func(p *fakePOP) {
+			p.findings.Sites = map[string]outcome.Verdict{"shop": {NoBackendFor: []string{"shop"}}}
+		}, risk},
 		"a POP of 2.0 may have":       {func(p *fakePOP) { p.third.Tags[protocol.Tag] = "10" }, outage},
 		"the app has TCP clients too": {func(p *fakePOP) { p.addService("gpu", ":81") }, outage},
 	} {
@@ -42,6 +51,66 @@ func TestMissingBackendIsARiskOnlyIfNoPOPHasServedAVisitorThere(t *testing.T) {
 			if got := us.severities(kind); got != c.want {
 				t.Errorf("%s: %s is %q, want %q", name, kind, got, c.want)
 			}
+		}
+	}
+}
+
+func TestDepartureOfTheLastBackendIsAnOutageUntilThePeersHaveReported(t *testing.T) {
+	for isVisited, want := range map[bool]string{true: outage, false: risk} {
+		synctest.Test(t, func(t *testing.T) {
+			us, eu := twoPOPs()
+			us.addService("wiki", ":80", "http", "1.1")
+			us.addBackend("wiki-1", "wiki")
+			eu.served = map[string]bool{"wiki": isVisited}
+			us.list()
+			us.rows.Backends = nil
+			if got := us.severities("no-backend"); got != outage {
+				t.Errorf("before the report of the peer: %q", got)
+			}
+			us.share()
+			eu.list()
+			us.list()
+			time.Sleep(time.Hour) // the report expires
+			if got := us.severities("no-backend"); got != want {
+				t.Errorf("the peer is silent, and has had visitors: %t; got %q", isVisited, got)
+			}
+		})
+	}
+}
+
+func TestWayToABlockedAppKeepsALossAnOutage(t *testing.T) {
+	us, _ := twoPOPs()
+	us.addService("shop", ":80", "http", "1.1", "send_to", "next")
+	us.addService("next", "", "restrict_private", "on")
+	us.addBackend("next-1", "next")
+	us.facts.Losses = []api.AppWarning{{App: "shop", Text: "a change of --to"}}
+	if got := us.severities("backends-lost-by-a-change"); got != outage {
+		t.Errorf("got %q", got)
+	}
+}
+
+func TestPrimaryMustStandInOnEachWay(t *testing.T) {
+	for name, c := range map[string]struct {
+		listen, fallback string // of the app that is down
+		otherFallback    string // of a second service that sends clients to it
+		want             string
+	}{
+		"all ways":             {":5001", "db", "db", risk},
+		"it has no listener":   {"", "", "db", risk},
+		"not its own listener": {":5001", "", "db", outage},
+		"not a second sender":  {":5001", "db", "", outage},
+	} {
+		us, _ := twoPOPs()
+		us.addService("db", ":5000", "checks", "primary")
+		us.addService("read", c.listen, "checks", "strict", "fallback", c.fallback)
+		us.addService("first", ":5002", "send_to", "read", "fallback", "db")
+		us.addService("second", ":5003", "send_to", "read", "fallback", c.otherFallback)
+		us.addBackend("db-1", "db")
+		us.addBackend("read-1", "read")
+		us.verdicts = []route.HealthStatus{{Backend: "db-1"}, {Backend: "read-1", Down: true}}
+		us.apps = map[string]monitor.App{"read": {Down: []string{"read-1 (down)"}}}
+		if got := us.severities("backends-down"); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}
 }
@@ -67,10 +136,13 @@ func TestOnlyAPrimaryThatStandsInMakesDownBackendsARisk(t *testing.T) {
 
 func TestFailuresOfAnAppWithoutClientsAreARiskIfAllPOPsAgree(t *testing.T) {
 	us, _ := twoPOPs()
-	us.failing = []failures.Failure{{POP: "eu", App: "shop", Failed: 9, LeftApp: "next"}}
-	us.findings.Backends = []failures.BackendFailure{{ID: "next-1", App: "next", IsLeft: true}}
+	us.failing = []failures.Failure{{POP: "eu", App: "shop", Failed: 9, FormerApp: "next"}}
+	us.findings.Backends = []failures.BackendFailure{{ID: "next-1", App: "next", LostClients: true}}
 	if got := us.severities("clients-fail") + us.severities("backend-fails"); got != risk+risk {
 		t.Errorf("got %q", got)
+	}
+	if got := Subject(us.listKind("clients-fail")[0], us.router.Snapshot()); got != "shop (clients-fail)" {
+		t.Errorf("the risk has the subject %q, and so can hide another alert", got)
 	}
 	us.failing = append(us.failing, failures.Failure{POP: "us", App: "shop", Failed: 1})
 	if got := us.severities("clients-fail"); got != outage {

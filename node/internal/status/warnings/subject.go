@@ -14,6 +14,8 @@ func Subject(w api.Warning, snap *mesh.Snapshot) string {
 	subject := strings.TrimSpace(w.Help + " " + w.Subject)
 	if name := SilentPOP(w); name != "" {
 		subject = "POP " + name
+	} else if w.Help == "clients-fail" && w.Severity == risk { // it lasts up to a day, and would hide a new risk of the app
+		subject = w.App + " (" + w.Help + ")"
 	} else if w.App != "" {
 		subject = appSubject(w, snap)
 	}

@@ -41,6 +41,7 @@ type Tracker struct {
 	far       farRequests
 	atDefault listenerApps
 	dryRuns   dryRuns
+	emptyApps emptyApps
 	tokens    agentTokens
 
 	mu      sync.Mutex

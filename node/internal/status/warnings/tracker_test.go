@@ -34,6 +34,7 @@ type fakePOP struct {
 	served     map[string]bool // sites, each followed by a path
 	tried      []string        // the ids of each dry run
 	undoWarns  bool
+	unchecked  string // the backend without verdicts
 	lastHeard  time.Time
 	changes    []history.Change
 	facts      Facts
@@ -76,6 +77,13 @@ func (p *fakePOP) Watchers() int                               { return 0 }
 func (p *fakePOP) SetWarnings(w []api.AppWarning, _ time.Time) { p.watched = w }
 
 func (p *fakePOP) HasServedBelow(site, path string) bool { return p.served[site+path] }
+
+func (p *fakePOP) Verdicts(id string) []api.Verdict {
+	if id == p.unchecked {
+		return nil
+	}
+	return []api.Verdict{{POP: p.self.Name}}
+}
 
 func (p *fakePOP) TryUndo(ids []string) (isClean, hasFinished bool) {
 	p.tried = append(p.tried, strings.Join(ids, " "))

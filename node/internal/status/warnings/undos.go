@@ -15,8 +15,10 @@ import (
 	"github.com/edgeproxy/edgeproxy/node/internal/status/losses"
 )
 
-// dryRunPause is the time without dry runs after one that has not finished.
-const dryRunPause = 30 * time.Second
+const (
+	dryRunPause  = 30 * time.Second // without dry runs, after one that has not finished
+	maxDryRunAge = time.Minute      // of a result, because the history lacks what agents change
+)
 
 func undoCommand(ids ...string) string { return "edgeproxy undo " + shellescape.QuoteCommand(ids) }
 
@@ -82,37 +84,33 @@ func changesBackendOf(snap *mesh.Snapshot, c history.Change, app string) bool {
 	})
 }
 
-// mayServeAfterUndo reports whether an app may have a working backend after an undo. restoresBackends is true if that
-// undo reverts changes to the app's backends.
+// mayServeAfterUndo reports whether an app has a backend that passes its checks or sleeps, and that is in use after an undo.
+// restoresBackends is true if that undo reverts changes to the app's backends. A drained backend is still checked, but
+// the process of a disabled or removed one may have ended.
 func (v *view) mayServeAfterUndo(app string, restoresBackends bool) bool {
-	down, isEmpty := v.Router.Down(), true
-	for b := range v.snap.OfApp(app) {
-		if b.Deleted {
-			continue
-		}
-		isEmpty = false
-		works := !b.Expired && !slices.Contains(down, b.ID)
-		if works && (restoresBackends || isInUse(b)) {
-			return true
-		}
-	}
-	return isEmpty && restoresBackends
+	down := v.Router.Down()
+	return mesh.Any(v.snap.OfApp(app), func(b *mesh.Backend) bool {
+		_, isDown := slices.BinarySearch(down, b.ID)
+		isUsable := b.IsEnabled() && !b.Expired && (restoresBackends || !b.Draining)
+		return isUsable && !isDown && (b.Sleeps() || len(v.Health.Verdicts(b.ID)) > 0)
+	})
 }
 
-// dryRuns keeps the results of the dry runs of undos for one snapshot, because each reads all rows. It is safe for concurrent use.
+// dryRuns keeps the results of the dry runs of undos until the next change, because each reads all rows. It is safe for concurrent use.
 type dryRuns struct {
 	mu         sync.Mutex
-	snap       *mesh.Snapshot
+	lastChange string // its ID
+	clearedAt  time.Time
 	clean      map[string]bool // by command
 	timedOutAt time.Time
 }
 
-// isClean reports whether an undo would write something, without a warning or a refusal.
+// isClean reports whether an undo would write something, without a warning or a refusal. The ids are from v.changes.
 func (d *dryRuns) isClean(v *view, ids []string) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.snap != v.snap {
-		d.snap, d.clean = v.snap, map[string]bool{}
+	if latest := v.changes[0].ID; latest != d.lastChange || v.now.Sub(d.clearedAt) > maxDryRunAge {
+		d.lastChange, d.clearedAt, d.clean = latest, v.now, map[string]bool{}
 	}
 	command := undoCommand(ids...)
 	if isClean, isKnown := d.clean[command]; isKnown || time.Since(d.timedOutAt) < dryRunPause {

@@ -4,12 +4,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt"
 	"github.com/edgeproxy/edgeproxy/crdt/history"
 	"github.com/edgeproxy/edgeproxy/health/monitor"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/failures"
 	"github.com/edgeproxy/edgeproxy/proxy/outcome"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
@@ -81,6 +83,12 @@ func TestUndoOfASwitchRepairsOrIsNotOffered(t *testing.T) {
 	toNext := change("us:5", -9, history.Row{Table: "options", Key: crdt.TextValue("services/shop/send_to"),
 		Cells: []history.Cell{{Column: "value", New: crdt.TextValue("next")}}})
 	drain := change("us:6", 5, ofBackend("shop-1", true))
+	removal := change("us:6", 5, history.Row{Table: "backends", Key: crdt.TextValue("shop-1"), Existed: true,
+		Cells: []history.Cell{{Column: "app", Old: crdt.TextValue("shop")}}})
+	disable := func(p *fakePOP) { p.rows.Backends[0][mesh.Tables.Get("backends").Index("healthy")] = int64(0) }
+	setDraining := func(p *fakePOP) {
+		p.rows.Options = [][]any{row("backend_options", "id", "shop-1", "draining", int64(1))}
+	}
 	crash := func(reason outcome.Outcome) func(*fakePOP) {
 		return func(p *fakePOP) {
 			p.failing[0].Reason, p.apps = reason.String(), map[string]monitor.App{"next": {Down: []string{"next-1"}, DownBehind: []string{""}}}
@@ -92,6 +100,7 @@ func TestUndoOfASwitchRepairsOrIsNotOffered(t *testing.T) {
 		setUp       func(*fakePOP)
 		undo        string
 		isForgotten bool // the text names no change
+		isExplained bool // by a silent POP, so that no command names the change
 	}{
 		"a switch":                  {changes: []history.Change{toNext}, undo: "us:5"},
 		"then a drain":              {changes: []history.Change{drain, toNext}, undo: "us:6 us:5"},
@@ -102,7 +111,13 @@ func TestUndoOfASwitchRepairsOrIsNotOffered(t *testing.T) {
 		"the dry run warns":         {changes: []history.Change{toNext}, setUp: func(p *fakePOP) { p.undoWarns = true }},
 		"the former app is down": {changes: []history.Change{drain, toNext},
 			setUp: func(p *fakePOP) { p.verdicts = []route.HealthStatus{{Backend: "shop-1", Down: true}} }},
-		"a POP has died meanwhile": {changes: []history.Change{toNext}, setUp: func(p *fakePOP) {
+		"its backend is removed":     {changes: []history.Change{removal, toNext}, setUp: func(p *fakePOP) { p.rows.Backends = p.rows.Backends[1:] }},
+		"its backend is disabled":    {changes: []history.Change{drain, toNext}, setUp: disable},
+		"its backend is drained":     {changes: []history.Change{drain, toNext}, setUp: setDraining, undo: "us:6 us:5"},
+		"its backend is not checked": {changes: []history.Change{toNext}, setUp: func(p *fakePOP) { p.unchecked = "shop-1" }},
+		"a limit fills the backends": {changes: tuning, undo: "us:5",
+			setUp: func(p *fakePOP) { p.failing[0].Reason, p.failing[0].Detail = outcome.NoBackend.String(), "full" }},
+		"a POP has died meanwhile": {changes: []history.Change{toNext}, isExplained: true, setUp: func(p *fakePOP) {
 			p.third.Alive, p.third.Failed, p.lastHeard, p.rows.Pops = false, true, time.Unix(1e9, 0), [][]any{{"next-1", "za"}}
 		}},
 		"the new app crashes":        {changes: []history.Change{toNext}, setUp: crash(outcome.NoBackend), undo: "us:5"},
@@ -121,18 +136,28 @@ func TestUndoOfASwitchRepairsOrIsNotOffered(t *testing.T) {
 		if _, undo, _ := strings.Cut(w.Command, "edgeproxy undo "); undo != c.undo || strings.Contains(w.Text, "us:5") == c.isForgotten {
 			t.Errorf("%s: got %+v", name, w)
 		}
+		if isWithheld := c.undo == "" && !c.isForgotten && !c.isExplained; strings.Contains(w.Command, "edgeproxy history us:5") != isWithheld {
+			t.Errorf("%s: the commands are %q", name, w.Command)
+		}
 	}
 }
 
-func TestUndoIsTriedOnceForEachSnapshot(t *testing.T) {
-	us, _ := twoPOPs()
-	us.changes = []history.Change{{ID: "us:4", At: 1e12, Complete: true, Rows: []history.Row{{Table: "services", Key: crdt.TextValue("web")}}}}
-	us.failing = []failures.Failure{{App: "web", Since: 1e9}}
-	for snapshots := 1; snapshots <= 2; snapshots++ {
-		us.list()
-		us.tracker.List()
-		if len(us.tried) != snapshots {
-			t.Errorf("%d snapshots have had the dry runs %q", snapshots, us.tried)
+func TestUndoIsTriedAgainOnlyAfterAChangeOrAMinute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		us, _ := twoPOPs()
+		us.changes = []history.Change{{ID: "us:4", At: 1e12, Complete: true, Rows: []history.Row{{Table: "services", Key: crdt.TextValue("web")}}}}
+		us.failing = []failures.Failure{{App: "web", Since: 1e9}}
+		expect := func(when string, dryRuns int) {
+			us.list() // each makes a new snapshot
+			us.list()
+			if len(us.tried) != dryRuns {
+				t.Errorf("%s: the dry runs are %q", when, us.tried)
+			}
 		}
-	}
+		expect("at first", 1)
+		us.changes = slices.Insert(us.changes, 0, history.Change{ID: "us:5", At: 2e12})
+		expect("after a change", 2)
+		time.Sleep(maxDryRunAge + time.Second)
+		expect("after a minute", 3)
+	})
 }

@@ -23,22 +23,22 @@ const recentFailure = 10 * time.Second
 // failureWarning returns the warning about the sum of an app's failures at these POPs.
 func failureWarning(v *view, f failures.Failure, pops []string) api.Warning {
 	w := api.Warning{App: f.App, Subject: cmp.Or(f.App, "default listener"), Extent: f.Extent, Cause: v.causeOfFailure(f)}
-	var began, undo string
+	var began, changeCommand string
 	if f.Since != 0 {
 		w.Since = time.Unix(int64(f.Since), 0).UTC()
 		var change string
-		change, undo = changeBefore(v, f, w.Cause != "")
+		change, changeCommand = changeBefore(v, f, w.Cause != "")
 		began = "; it began at " + human.Time(w.Since) + change
 	}
 	if last := time.Unix(int64(f.Last), 0); f.Last != 0 && v.now.Sub(last) > recentFailure {
 		began += "; the last failure was at " + human.Time(last)
 	}
-	if f.LeftApp != "" {
+	if f.FormerApp != "" {
 		w.Severity, w.Extent = risk, ""
-		began += leftClause(f.LeftApp)
+		began += lostClientsClause(f.FormerApp)
 	}
 	describe := func(f failures.Failure) (text, command string) {
-		return w.Subject + ": " + failureText(v, f, pops) + began, strings.TrimSpace(failureCommand(v, f) + "\n" + undo)
+		return w.Subject + ": " + failureText(v, f, pops) + began, strings.TrimSpace(failureCommand(v, f) + "\n" + changeCommand)
 	}
 	w.Text, w.Command = describe(f)
 	if where := hiddenPlace(v, f); where != "" {
@@ -48,8 +48,10 @@ func failureWarning(v *view, f failures.Failure, pops []string) api.Warning {
 	return w
 }
 
-// leftClause explains why the failures of an app are only a risk.
-func leftClause(app string) string { return "; a change has since taken the clients off app " + app }
+// lostClientsClause explains why the failures of an app are only a risk.
+func lostClientsClause(app string) string {
+	return "; a change has since taken the clients off app " + app
+}
 
 // hiddenPlace returns the words that replace a place whose name visitors have chosen, or else "".
 func hiddenPlace(v *view, f failures.Failure) string {
