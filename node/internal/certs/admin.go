@@ -108,6 +108,10 @@ func leafState(leaf *x509.Certificate) api.CertificateState {
 func (c *Certificates) RenewCertificates(ctx context.Context, r api.Renewal) ([]api.CertificateState, error) {
 	err := c.manager.Renew(ctx, r.Name)
 	switch {
+	case errors.Is(err, acme.ErrShared):
+		return nil, fmt.Errorf("%w: nothing was ordered, because %s shares the wildcard certificate of another service; "+
+			`"edgeproxy cert list" shows it; to replace it for all its services, renew it by its name that begins with "*."`,
+			api.ErrConflict, mesh.Shorten(r.Name, maxName))
 	case errors.Is(err, acme.ErrNoCertificate) && r.Name == "":
 		return nil, fmt.Errorf("ACME certificates %w: no service has --cert acme", api.ErrNotFound)
 	case errors.Is(err, acme.ErrNoCertificate):

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/node/internal/certs/certstore"
 )
 
 // neededCert is a certificate that a service needs.
@@ -44,7 +45,7 @@ func neededCerts(snap *mesh.Snapshot) (list []neededCert) {
 }
 
 // shareWildcards leaves out the certificates whose names a working wildcard of another service has. Their apps become
-// apps of the wildcard. A wildcard works while it is valid and its last order has not failed.
+// apps of the wildcard.
 func shareWildcards(all []neededCert, snap *mesh.Snapshot, now time.Time) []neededCert {
 	var wildcards, others []neededCert
 	for _, c := range all {
@@ -54,15 +55,12 @@ func shareWildcards(all []neededCert, snap *mesh.Snapshot, now time.Time) []need
 			others = append(others, c)
 		}
 	}
-	rows := Picture{Snapshot: snap}
 	for i := range wildcards {
 		w := &wildcards[i]
-		row := rows.cert(w.names)
-		leaf, err := parseLeaf(row.Chain)
-		if err != nil || row.Problem != "" || !now.Before(leaf.NotAfter) {
-			continue
+		working := workingNames(w.names, snap, now)
+		isCovered := func(c neededCert) bool {
+			return !slices.ContainsFunc(c.names, func(name string) bool { return !hasName(working, name) })
 		}
-		isCovered := func(c neededCert) bool { return len(missingNames(leaf, c.names)) == 0 }
 		for _, c := range others {
 			if isCovered(c) {
 				w.covered, w.apps = append(w.covered, c), append(w.apps, c.apps...)
@@ -73,6 +71,29 @@ func shareWildcards(all []neededCert, snap *mesh.Snapshot, now time.Time) []need
 	needed := slices.Concat(wildcards, others)
 	slices.SortFunc(needed, func(a, b neededCert) int { return strings.Compare(a.apps[0], b.apps[0]) })
 	return needed
+}
+
+// workingNames returns those of a service's names that a valid certificate with one of its wildcards has. That can be
+// the certificate of the service's earlier names. One that ends soon or is revoked does not count after a failed order.
+func workingNames(names []string, snap *mesh.Snapshot, now time.Time) (working []string) {
+	hasFailed := (&Picture{Snapshot: snap}).cert(names).Problem != ""
+	isOwnWildcard := func(name string) bool { return isWildcard(name) && slices.Contains(names, name) }
+	for _, row := range snap.Certs {
+		if !slices.ContainsFunc(row.Names, isOwnWildcard) {
+			continue
+		}
+		for _, chain := range []string{row.Chain, row.Orders.Previous} {
+			leaf, err := parseLeaf(chain)
+			if err != nil || !now.Before(leaf.NotAfter) {
+				continue
+			}
+			needsReplacement := certstore.EndsSoon(leaf.NotBefore, leaf.NotAfter, now) || fingerprint(leaf) == row.Orders.RevokedKey
+			if !hasFailed || !needsReplacement {
+				working = append(working, leaf.DNSNames...)
+			}
+		}
+	}
+	return slices.DeleteFunc(working, func(name string) bool { return !slices.Contains(names, name) })
 }
 
 func isWildcard(name string) bool { return strings.HasPrefix(name, "*.") }

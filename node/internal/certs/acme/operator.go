@@ -17,6 +17,9 @@ import (
 // ErrNoCertificate means that no ordered certificate has the name that an operator gave.
 var ErrNoCertificate = errors.New("no certificate from ACME has this name")
 
+// ErrShared means that a name has no certificate of its own, because the wildcard of another service serves it.
+var ErrShared = errors.New("the name shares the wildcard certificate of another service")
+
 // ErrNotReplaced means that a certificate that Revocation.Previous selects is the only one for a name.
 var ErrNotReplaced = errors.New("no newer certificate has replaced the previous one")
 
@@ -71,6 +74,12 @@ func (w neededCert) matches(name string) bool {
 	return name == "" || slices.Contains(w.apps, name) || hasName(w.names, name)
 }
 
+// isSharedBy reports whether name is the app or a host name of another service that this wildcard serves.
+func (w neededCert) isSharedBy(name string) bool {
+	isOwn := name == "" || slices.Contains(w.names, name)
+	return !isOwn && slices.ContainsFunc(w.covered, func(c neededCert) bool { return c.matches(name) })
+}
+
 // hasName reports whether one of the patterns is good for a name as people type it.
 func hasName(patterns []string, name string) bool {
 	name = strings.ToLower(strings.TrimSuffix(name, "."))
@@ -95,6 +104,7 @@ func describeChallenges(all []mesh.Challenge) string {
 
 // Renew makes the POPs order the certificates that List(name) returns now, whatever pause or limit holds. If an
 // order has failed, it is tried again. If one is running, no second one follows. Renew does not wait.
+// It returns ErrShared, and orders nothing, for a service that only shares a wildcard.
 func (m *Manager) Renew(ctx context.Context, name string) error {
 	p, state, err := m.readRows()
 	if err != nil {
@@ -104,6 +114,9 @@ func (m *Manager) Renew(ctx context.Context, name string) error {
 	for _, needed := range state.needed {
 		if !needed.matches(name) {
 			continue
+		}
+		if needed.isSharedBy(name) {
+			return ErrShared
 		}
 		found = true
 		row := p.cert(needed.names)

@@ -235,11 +235,9 @@ func TestServiceSharesAWildcardWhileThatWorks(t *testing.T) {
 	for name, end := range map[string]func(*memory, *pebble){
 		"its service goes":        func(m *memory, _ *pebble) { m.names = nil },
 		"a name is outside of it": func(m *memory, _ *pebble) { m.preview = []string{"a.b.example.com", www} },
-		"its renewal fails": func(m *memory, authority *pebble) {
+		"its renewal fails near its end": func(m *memory, authority *pebble) {
 			authority.block(m.t, wildcard)
-			if err := m.pops["a"].Renew(m.t.Context(), "web"); err != nil {
-				m.t.Fatal(err)
-			}
+			m.after(85 * day)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -259,5 +257,54 @@ func TestServiceSharesAWildcardWhileThatWorks(t *testing.T) {
 				t.Errorf("the certificates of the second service: %+v", all)
 			}
 		})
+	}
+}
+
+func TestServiceKeepsAWildcardThatStillServesIt(t *testing.T) {
+	t.Parallel()
+	for name, change := range map[string]func(*memory, *pebble){
+		"its service gets another name": func(m *memory, _ *pebble) { m.names = []string{wildcard, apex} },
+		"that name fails": func(m *memory, authority *pebble) {
+			authority.block(m.t, apex)
+			m.names = []string{wildcard, apex}
+		},
+		"a renewal fails": func(m *memory, authority *pebble) {
+			authority.block(m.t, wildcard)
+			if err := m.pops["a"].Renew(m.t.Context(), "web"); err != nil {
+				m.t.Fatal(err)
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m, authority, _ := providerMesh(t, wildcard)
+			m.after(0)
+			m.preview = []string{www}
+			change(m, authority)
+			for range 4 {
+				if all := m.pops["a"].List("x"); len(all) != 1 || !slices.Contains(all[0].Names, wildcard) {
+					t.Fatalf("the certificates of the second service: %+v", all)
+				}
+				m.after(turnTime)
+				m.mustServe(www)
+			}
+		})
+	}
+}
+
+func TestRenewalOfAServiceSparesTheWildcardThatItShares(t *testing.T) {
+	t.Parallel()
+	m, authority, _ := providerMesh(t, wildcard)
+	m.after(0)
+	m.preview = []string{www}
+	issued := int64(1)
+	for name, want := range map[string]error{"x": ErrShared, www: ErrShared, "web": nil, wildcard: nil, "": nil} {
+		if err := m.pops["a"].Renew(t.Context(), name); !errors.Is(err, want) {
+			t.Errorf("%q: got %v, want %v", name, err, want)
+		}
+		if want == nil {
+			issued++
+		}
+		m.after(time.Second)
+		authority.wantIssued(t, issued)
 	}
 }
