@@ -51,9 +51,10 @@ func (s *guideStage) checkSleeper() {
 const afterInstall = "/var/lib/dpkg/info/edgeproxy.postinst configure"
 
 // upgradeDuringStart upgrades a POP whose client waits for a sleeping backend. The package must wait for the POP, and
-// then restart the agent without touching the row or the backend, which is the agent's child. It leaves the agent running.
+// only then restart this agent, which would otherwise start the backend twice. The restart must not touch the row or the
+// backend, which is the agent's child. It leaves the agent running.
 func upgradeDuringStart(t *testing.T, m *machine) {
-	const flags = `--addr 127.0.0.1:3001 --start 'until [ -e /tmp/loaded ]; do sleep 0.1; done; /mnt/mock-backend -port 3001 &' --stop false`
+	const flags = `--addr 127.0.0.1:3001 --start 'echo >>/tmp/starts; until [ -e /tmp/loaded ]; do sleep 0.1; done; /mnt/mock-backend -port 3001 &' --stop false`
 	const agentPID = "systemctl show --property=MainPID --value edgeproxy-agent@model"
 	m.run(fmt.Sprintf(`echo "AGENT_FLAGS=%s" >/etc/edgeproxy/agent-model.env && systemctl enable --now edgeproxy-agent@model`, flags))
 	m.run("edgeproxy service add model --listen :8002 --mode tcp --http")
@@ -68,6 +69,9 @@ func upgradeDuringStart(t *testing.T, m *machine) {
 	m.waitFor("grep -x ended /tmp/output && test -s /tmp/status")
 
 	harness.ExpectWords(t, m.run("cat /tmp/output"), "has handed over", "edgeproxy-agent@model.service has restarted")
+	if starts := m.run("wc -l </tmp/starts"); starts != "1" {
+		t.Errorf("the start command ran %s times", starts)
+	}
 	if status := m.run("cat /tmp/status"); status != "200" {
 		t.Errorf("the waiting client got the status %s", status)
 	}

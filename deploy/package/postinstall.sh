@@ -10,7 +10,7 @@ dir=/etc/edgeproxy
 config=$dir/edgeproxy.yaml
 own_unit=/etc/systemd/system/edgeproxy.service
 
-main_pid() { systemctl show --property=MainPID --value edgeproxy; }
+main_pid() { systemctl show --property=MainPID --value "$1"; }
 
 # logged TEXT prints the lines with TEXT that the POP has logged since the time $began.
 logged() { journalctl --quiet --output=cat --since="@$began" --unit=edgeproxy | grep -F "$1"; }
@@ -18,13 +18,13 @@ logged() { journalctl --quiet --output=cat --since="@$began" --unit=edgeproxy | 
 # hand_over asks the running POP to pass its sockets to the new version, and says what came of it.
 # The POP first waits up to 60 s if its clients wait for a sleeping backend. It logs a refusal at once.
 hand_over() {
-	old=$(main_pid)
+	old=$(main_pid edgeproxy)
 	began=$(date +%s)
 	said_why=false
 	systemctl kill --signal=USR2 --kill-who=main edgeproxy
 	while [ $(($(date +%s) - began)) -le 70 ]; do
 		sleep 0.2
-		new=$(main_pid)
+		new=$(main_pid edgeproxy)
 		if logged 'upgrade failed'; then
 			echo "edgeproxy: the POP has not handed over, and the OLD version still runs. The line above says why."
 			return
@@ -47,15 +47,16 @@ running_units() {
 	systemctl list-units --state=active --plain --no-legend --full "$@" | cut -d ' ' -f 1
 }
 
-# restart_agents starts the new version of each unit in $agents. SIGHUP ends the old one before it can
-# unregister its backends, so they keep their clients.
-restart_agents() {
-	for agent in $agents; do
-		systemctl kill --signal=HUP --kill-who=main "$agent"
-		if systemctl restart "$agent"; then
-			echo "edgeproxy: $agent has restarted. Its backends keep their clients."
-		fi
-	done
+# starts_backend UNIT succeeds if the unit's agent has --start.
+starts_backend() { grep -qszE '^--start(=|$)' "/proc/$(main_pid "$1")/cmdline"; }
+
+# restart_agent UNIT starts the new version of an agent. SIGHUP ends the old one before it can
+# unregister its backends, so they keep their clients. A failure must not leave the package half installed.
+restart_agent() {
+	systemctl kill --signal=HUP --kill-who=main "$1" || true
+	if systemctl restart "$1"; then
+		echo "edgeproxy: $1 has restarted. Its backends keep their clients."
+	fi
 }
 
 # name_other_agents names the agents in the operator's own units, such as edgeproxy-agent.service.
@@ -91,14 +92,25 @@ if [ -d /run/systemd/system ]; then
 	# modules-load.d acts only at boot. If this fails, as in a container, "edgeproxy status" gives advice.
 	modprobe tcp_bbr 2>/dev/null || true
 	systemctl daemon-reload
-	# Agents come before their POP, because a new agent works with an old POP.
+	# Agents come before their POP, because a new agent works with an old POP. Those with --start come after it:
+	# the handover waits for a backend that starts, and a new agent would run the start command a second time.
 	agents=$(running_units edgeproxy-docker.service 'edgeproxy-agent@*.service')
-	restart_agents
-	name_other_agents
-	if systemctl --quiet is-active edgeproxy; then
-		if [ ! -e "$own_unit" ]; then
-			hand_over
+	late_agents=
+	for agent in $agents; do
+		if starts_backend "$agent"; then
+			late_agents="$late_agents $agent"
+		else
+			restart_agent "$agent"
 		fi
+	done
+	name_other_agents
+	if systemctl --quiet is-active edgeproxy && [ ! -e "$own_unit" ]; then
+		hand_over
+	fi
+	for agent in $late_agents; do
+		restart_agent "$agent"
+	done
+	if systemctl --quiet is-active edgeproxy; then
 		exit 0
 	fi
 	if [ -n "$agents" ] && ! grep -q '^cluster_key' "$config"; then
