@@ -15,7 +15,7 @@ import (
 
 // clientKinds are the warnings about how clients fare. A refused token comes first, because it causes the others.
 var clientKinds = []kind{
-	{id: "token-expires", severity: risk, extent: api.Total, local: true, polled: true, aboutBackends: true, find: endingTokens},
+	{id: "token-expires", severity: risk, extent: api.Total, local: true, polled: true, aboutBackends: true, warnsAhead: true, find: endingTokens},
 
 	{id: "clients-fail", severity: outage, command: "edgeproxy backend list", grouped: true, find: failingClients},
 	{id: "backend-fails", severity: outage, extent: api.Partial, local: true, polled: true, grouped: true, find: failingBackends},

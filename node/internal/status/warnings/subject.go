@@ -23,7 +23,7 @@ func Subject(w api.Warning, snap *mesh.Snapshot) string {
 // appSubject keeps apart what can last for weeks while clients are served: a fallback, a canary for testers, and a risk
 // of another kind. It would otherwise hide a new warning about the app.
 func appSubject(w api.Warning, snap *mesh.Snapshot) string {
-	isAboutOutage := isAboutServing(w) && w.Help != "token-expires"
+	isAboutOutage := isAboutServing(w) && !kinds[kindIndex(w)].warnsAhead
 	if !isAboutOutage && w.Severity != outage {
 		return w.App + " (" + w.Help + ")"
 	}

@@ -36,15 +36,24 @@ type tokenUse struct {
 // in a heartbeat, and otherwise "". A token that the mesh has never had is ignored.
 func (t *Tracker) RecordAgentToken(hash, backend string) {
 	snap := t.parts.Router.Snapshot()
+	token, exists := findToken(snap, hash)
+	if hasNoEnd := exists && token.Until.IsZero() && token.Revoked.IsZero(); hasNoEnd {
+		backend = "" // one entry is enough to name the token if it is replaced
+	}
+	b, hasBackend := snap.Backend(backend)
+
 	t.tokens.mu.Lock()
 	defer t.tokens.mu.Unlock()
 	use, isKnown := t.tokens.uses[tokenAndBackend{hash, backend}]
-	if token, exists := findToken(snap, hash); exists {
+	if !isKnown {
+		use = t.tokens.uses[tokenAndBackend{hash, ""}]
+	}
+	if exists {
 		use.token = token
-	} else if !isKnown {
+	} else if use.token.Hash == "" {
 		return
 	}
-	if b, exists := snap.Backend(backend); exists {
+	if hasBackend {
 		use.app = b.App
 	} else if !isKnown {
 		backend = "" // made-up IDs must not fill the map
@@ -108,12 +117,19 @@ func endingTokens(v *view) (all []api.Warning) {
 		if use.token.App != "" {
 			w.Command += " --app " + shellescape.Quote(use.token.App)
 		}
-		if isRefused && v.hasOnlyDownBackends(use.app) {
+		if isRefused && v.hasLostItsBackends(use.app) {
 			w.Severity = outage
 		}
 		all = append(all, w)
 	}
 	return all
+}
+
+// hasLostItsBackends reports whether all backends of an app are down, or gone: expired ones are deleted after ten TTLs.
+func (v *view) hasLostItsBackends(app string) bool {
+	isMeantToServe := func(b *mesh.Backend) bool { return b.IsEnabled() && !b.Draining }
+	areGone := app != "" && !mesh.Any(v.snap.OfApp(app), isMeantToServe) && !v.unvisited()[app]
+	return areGone || v.hasOnlyDownBackends(app)
 }
 
 func (v *view) hasOnlyDownBackends(app string) bool {

@@ -102,3 +102,27 @@ func TestEndingTokenHidesNoOtherAlertOfItsApp(t *testing.T) {
 		t.Errorf("the subject is %q", got)
 	}
 }
+
+func TestRefusedTokenStillLeadsWhenItsBackendsAreDeleted(t *testing.T) {
+	us, _ := twoPOPs()
+	us.useToken(day, -time.Minute)
+	causes["clients-fail"](us)
+	us.rows.Backends = nil
+	if all := us.list(); all[0].Help != "token-expires" || all[0].Severity != outage {
+		t.Errorf("got %+v", all)
+	}
+}
+
+func TestTokenWithoutAnEndHasOneEntryUntilItIsReplaced(t *testing.T) {
+	us, _ := twoPOPs()
+	us.useToken(day, 0)
+	if uses := us.tracker.tokens.uses; len(uses) != 1 {
+		t.Errorf("the entries: %+v", uses)
+	}
+	us.rows.Tokens = nil
+	us.list()
+	us.tracker.RecordAgentToken(atticHash, "a")
+	if got := us.listKind("token-expires"); len(got) != 1 || got[0].App != "web" || !strings.Contains(got[0].Text, "attic, which was replaced") {
+		t.Errorf("got %+v", got)
+	}
+}
