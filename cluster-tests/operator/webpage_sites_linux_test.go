@@ -45,4 +45,16 @@ func TestWebPageOfSites(t *testing.T) {
 	harness.MustRunAt(t, p, "backend enable next-1")
 	harness.MustRunAt(t, p, "service set web --maintenance")
 	waitForText(page, "problems", "In maintenance: web.")
+	checkOutageAmongSitesInMaintenance(t, page)
+}
+
+// checkOutageAmongSitesInMaintenance expects that the outage of a route's target lifts its site, and unfolds only that one.
+func checkOutageAmongSitesInMaintenance(t *testing.T, page *harness.Browser) {
+	const draw = `last.services = ['a', 'b', 'c', 'd', 'e'].map(app => ({ ...last.services.find(s => s.app === 'web'), app, maintenance: app !== 'e' }))
+		last.status.warnings = [{ text: 'down', severity: 'outage', app: 'api', senders: 'e' }]
+		showSites(); sites.forEach(site => showTargets(site, new Map())); unfoldBrokenSites();
+		[...byID('sites').children].map(e => e.querySelector('bdi').textContent + (e.open ? '+' : '')).join()`
+	if got, want := page.Eval(draw), "e+,a,b,c,d"; got != want {
+		t.Errorf("the sites are %q, want %q; + marks an unfolded one", got, want)
+	}
 }

@@ -113,11 +113,19 @@ function showTargets (site, backends) {
   site.state.replaceChildren(state(s.maintenance ? 'in maintenance' : apps.length ? upText(up, all.length, asleep, starting) : '', !site.broken))
 }
 
-// unfoldBrokenSites is called after showTargets has judged each site.
+// appsWithOutage returns the apps that have an outage, and the services that send clients to them.
+const appsWithOutage = () => new Set((last.status.warnings || []).filter(w => w.severity === 'outage').flatMap(w => [w.app, ...(w.senders?.split(',') ?? [])]))
+
+// unfoldBrokenSites is called after showTargets has judged each site. Sites with a lesser fault do not keep one with an outage folded.
 function unfoldBrokenSites () {
-  const areFew = [...sites.values()].filter(site => site.broken).length <= fewBroken
-  for (const site of sites.values()) {
-    if (areFew || !site.broken) unfoldIfBroken(site.entry, site.broken)
+  const outages = appsWithOutage()
+  const areFewDown = [...sites.keys()].filter(app => outages.has(app)).length <= fewBroken
+  const areFewBroken = [...sites.values()].filter(site => site.broken).length <= fewBroken
+  for (const [app, site] of sites) {
+    const isDown = outages.has(app)
+    const isWell = !isDown && !site.broken
+    const areFew = isDown ? areFewDown : areFewBroken
+    if (isWell || areFew) unfoldIfBroken(site.entry, !isWell)
   }
 }
 
@@ -138,7 +146,7 @@ function showSites () {
   const web = last.services.filter(s => s.http)
   const inside = new Set(web.flatMap(s => appsBehind(s).filter(app => app !== s.app)))
   const all = web.filter(s => s.listen?.length || s.routes || !inside.has(s.app))
-  const outages = new Set((last.status.warnings || []).filter(w => w.severity === 'outage').map(w => w.app))
+  const outages = appsWithOutage()
   const shown = all.toSorted((a, b) => outages.has(b.app) - outages.has(a.app)).slice(0, maxRows)
   for (const app of sites.keys()) {
     if (!shown.some(s => s.app === app)) sites.delete(app)
