@@ -124,7 +124,7 @@ to get the first change back. Tokens are never restored.` + runningHelp,
 
 // printUndone prints what an undo has written, or would write.
 func (c *cli) printUndone(done api.Undone, undo api.Undo) error {
-	lines := describeCells(done.Cells, done.Rows, false, true)
+	var lines []string
 	for i, s := range done.Skipped {
 		if more := len(done.Skipped) - i; i == maxLines && more > 1 {
 			lines = append(lines, fmt.Sprintf("  %d more are not undone; --json lists them", more))
@@ -155,6 +155,9 @@ func (c *cli) printUndone(done api.Undone, undo api.Undo) error {
 	default:
 		lines = append(lines, "to write this: edgeproxy undo "+strings.Join(undo.Changes, " ")+" --yes")
 	}
+	if err := c.printData(describeCells(done.Cells, done.Rows, false, true)); err != nil {
+		return err
+	}
 	return c.printLines(lines)
 }
 
@@ -176,15 +179,21 @@ func (c *cli) printChanges(all []api.Change, whole bool) error {
 		lines = append(lines, head)
 		lines = append(lines, describeCells(change.Cells, change.Rows, whole, change.Via != history.ViaSQL)...)
 	}
-	return c.printLines(lines)
+	return c.printData(lines)
 }
 
-func (c *cli) printLines(lines []string) error {
+// printLines prints the lines of a message, which may suggest commands.
+func (c *cli) printLines(lines []string) error { return c.print(c.withSudo(printableLines(lines))) }
+
+// printData prints lines that have values of the rows, and suggest no command.
+func (c *cli) printData(lines []string) error { return c.print(printableLines(lines)) }
+
+func printableLines(lines []string) string {
 	var b strings.Builder
 	for _, line := range lines {
 		b.WriteString(printable(line) + "\n")
 	}
-	return c.print(c.withSudo(b.String()))
+	return b.String()
 }
 
 // Limits of what is printed of a change.

@@ -9,17 +9,23 @@ import (
 // A command begins a line, or follows punctuation or a word such as "run".
 var suggestedCommand = regexp.MustCompile(`(?m)(^ *|[:;,&] |["(]|\b(?:run|use|with|by|or) )edgeproxy ([a-z]+)`)
 
-// withSudo puts sudo before each command that a message suggests, if this command runs under sudo. Messages and the POP's
-// responses do not know the caller, so they suggest commands without it. JSON and data are printed as they are.
+// quotedText matches a value that is quoted for a shell, or by %q. An apostrophe within a word begins none.
+var quotedText = regexp.MustCompile(`(?m)(?:^|[ =])(?:'[^'\n]*'|"'")+|"(?:[^"\\\n]|\\.)*"`)
+
+// withSudo puts sudo before each command that a message suggests, if sudo has made the caller root. Messages and the POP's
+// responses do not know the caller, so they suggest commands without it. JSON and printData do not use it.
 func (c *cli) withSudo(message string) string {
-	if c.env("SUDO_USER") == "" {
+	if !c.isRoot || c.env("SUDO_USER") == "" {
 		return message
 	}
-	return suggestedCommand.ReplaceAllStringFunc(message, func(found string) string {
-		parts := suggestedCommand.FindStringSubmatch(found)
-		if !slices.Contains(c.commands, parts[2]) {
-			return found
+	quoted := quotedText.FindAllStringIndex(message, -1)
+	for _, match := range slices.Backward(suggestedCommand.FindAllStringSubmatchIndex(message, -1)) {
+		start, name := match[3], message[match[4]:match[5]]
+		// Quotes that begin with the command are part of the message. Others hold a user's value.
+		isInValue := slices.ContainsFunc(quoted, func(q []int) bool { return q[0]+1 < start && start < q[1] })
+		if !isInValue && slices.Contains(c.commands, name) {
+			message = message[:start] + "sudo " + message[start:]
 		}
-		return parts[1] + "sudo edgeproxy " + parts[2]
-	})
+	}
+	return message
 }
