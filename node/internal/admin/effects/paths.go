@@ -22,7 +22,7 @@ type outcome struct {
 	missing  string // the app without backends, if that is the failure
 	fallback string // the app that serves them, if only the fallback can
 	caveat   string // when they are not served, if the rows cannot tell
-	fault    string // why a POP does not serve them, although the rows are right
+	fault    string // the POPs that do not serve them although the rows are right, and why
 
 	awaitsBackend bool // the missing backend is no mistake yet
 }
@@ -95,19 +95,24 @@ func (c *comparison) comparePaths(app string) {
 	c.noteOpenHosts(&old, &now, newTable)
 }
 
-// lastingFault returns a fault by which a POP serves no name of a service, or "". A change of the service's listeners
-// or certificate may mend it.
+// lastingFault returns the POPs that serve no name of a service, and the fault of the first, or "". A change of the
+// service's listeners or certificate may mend it.
 func (c *comparison) lastingFault(old, now *mesh.Service) string {
 	listensAlike := old.Mode == now.Mode && old.Cert == now.Cert && slices.Equal(old.Listen, now.Listen) && slices.Equal(old.SNI, now.SNI)
 	if !listensAlike || c.after.pop.Faults == nil {
 		return ""
 	}
+	var pops []string
+	var first string
 	for _, f := range c.after.pop.Faults() {
 		if f.App == now.App && f.Listen != "" && !f.Partial && f.Kind != mesh.FaultOrderPending {
-			return f.String()
+			pops, first = append(pops, f.POP), cmp.Or(first, f.String())
 		}
 	}
-	return ""
+	if pops == nil {
+		return ""
+	}
+	return "POP " + join(slices.Compact(slices.Sorted(slices.Values(pops)))) + ": " + first
 }
 
 // noteOpenStreams adds a note with the commands that end a site's streams to some apps, if there are any apps.
@@ -239,7 +244,7 @@ func differences(from, to outcome, losesRoute bool) (all []effect) {
 	case to.caveat != "" && to.caveat != from.caveat:
 		all = append(all, effect{false, "clients of ", " get no backend if " + to.caveat})
 	case to.fault != "":
-		all = append(all, effect{false, "clients of ", " still fail: " + to.fault})
+		all = append(all, effect{false, "clients of ", " still fail at " + to.fault})
 	case to.failure == "" && (from.failure != "" || to.fallback != from.fallback || to.caveat != from.caveat):
 		all = append(all, effect{false, "clients of ", " are served now"})
 	}

@@ -11,7 +11,7 @@ var conditional = strings.NewReplacer(
 	" is now open ", " would be open ",
 	" are served now", " would be served",
 	" are not served", " would not be served",
-	" still fail: ", " would still fail: ",
+	" still fail at ", " would still fail at ",
 	" is not served ", " would not be served ",
 	" are refused now", " would be refused",
 	" is in maintenance", " would be in maintenance",

@@ -54,8 +54,8 @@ func TestAFaultOfTheListenerReplacesServedNow(t *testing.T) {
 		fault mesh.Fault
 		notes string
 	}{
-		"no certificate":     {mesh.Fault{App: "docs", Kind: mesh.FaultNoCertificate}, "clients of docs.example:443 still fail: eu cannot serve docs on :443: why"},
-		"a failed order":     {mesh.Fault{App: "docs", Kind: mesh.FaultOrderFailed}, ".* still fail: .*"},
+		"no certificate":     {mesh.Fault{App: "docs", Kind: mesh.FaultNoCertificate}, "clients of docs.example:443 still fail at POP eu: eu cannot serve docs .*: why"},
+		"a failed order":     {mesh.Fault{App: "docs", Kind: mesh.FaultOrderFailed}, ".* still fail at POP eu: .*"},
 		"a running order":    {mesh.Fault{App: "docs", Kind: mesh.FaultOrderPending}, served},
 		"only some names":    {mesh.Fault{App: "docs", Kind: mesh.FaultNoCertificate, Partial: true}, served},
 		"another site's own": {mesh.Fault{App: "shop", Kind: mesh.FaultNoCertificate}, served},
