@@ -88,7 +88,8 @@ var warningLine = regexp.MustCompile(`(?m)^(edgeproxy: )?warning: .*`)
 func (s GuideStep) CheckWarnings(out string) error {
 	for _, warning := range warningLine.FindAllString(out, -1) {
 		shows := func(line string) bool {
-			return strings.Contains(line, "warning: ") && CheckOutput(warning, []string{line}) == nil
+			matchesAll := CheckOutput("edgeproxy: warning: #", []string{line}) == nil
+			return strings.Contains(line, "warning: ") && !matchesAll && CheckOutput(warning, []string{line}) == nil
 		}
 		if !slices.ContainsFunc(s.Output, shows) {
 			return fmt.Errorf("%s: the page does not show this warning:\n%s", s.Place, warning)

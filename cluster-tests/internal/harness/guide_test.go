@@ -13,6 +13,7 @@ func TestAPageMustShowEachWarning(t *testing.T) {
 		"another program's":     {"dpkg: warning: downgrading edgeproxy", nil, true},
 		"no output on the page": {one, nil, false},
 		"only dots":             {one, []string{"..."}, false},
+		"any warning":           {one, []string{"edgeproxy: warning: ..."}, false},
 		"only the result":       {one, []string{"db set"}, false},
 		"the warning":           {one, []string{"edgeproxy: warning: app db is now open at :5400"}, true},
 		"its start":             {one, []string{"... warning: app db is ..."}, true},
