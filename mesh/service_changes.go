@@ -19,7 +19,7 @@ func (s *Service) Equal(other *Service) bool {
 }
 
 // ServicesSince returns the apps that differ from an earlier snapshot in Services, Closed, ClosedListen, NamedBy, Sites
-// or OffDefault, sorted.
+// or OffDefault, sorted. earlier must not be nil.
 func (s *Snapshot) ServicesSince(earlier *Snapshot) (apps []string) {
 	if s.SharesServices(earlier) {
 		return nil

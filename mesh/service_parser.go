@@ -26,7 +26,11 @@ func newServiceParser(rows Rows, earlier *serviceState) *serviceParser {
 	if earlier != nil {
 		known = earlier.parsed
 	}
-	p := &serviceParser{newRouteParser(), make(map[string]*parsedService, len(rows.Services)), make(map[string][][]any, len(rows.Services))}
+	p := &serviceParser{
+		routes:  newRouteParser(),
+		reused:  make(map[string]*parsedService, len(rows.Services)),
+		pending: make(map[string][][]any, len(rows.Services)),
+	}
 	for _, row := range rows.Services {
 		app := keyText(row)
 		p.pending[app] = append(p.pending[app], row)

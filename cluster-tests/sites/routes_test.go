@@ -109,6 +109,24 @@ func TestNoListenerRelaysBytesPastRoutes(t *testing.T) {
 	}
 }
 
+func TestExplainSays503ForATargetWithAnInvalidRestriction(t *testing.T) {
+	needs.Declare(t, needs.Time)
+	p, https := startRoutedSite(t)
+	site, err := harness.GetJSON[api.Service](p, "services/web")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, port, _ := net.SplitHostPort(site.Listen[0])
+	explain := "explain 192.0.2.1 --url https://localhost:" + port
+	p.MustRun(t, "service", "add", "api")
+	harness.ExpectOutput(t, p, explain+"/api/x", "goes to api-1")
+
+	p.SQL(t, "INSERT INTO options VALUES ('services/api/restrict_routes', '/x allow=nowhere')")
+	p.WaitFor(t, func() error { return https.Check("https://localhost/api/x", "", "503") })
+	harness.ExpectOutput(t, p, explain+"/api/x", "503, because app api is closed")
+	harness.ExpectOutput(t, p, explain+"/", "goes to web-1")
+}
+
 func TestDefaultListenerDoesNotWalkAroundAHost(t *testing.T) {
 	needs.Declare(t, needs.Time)
 	p, _ := startRoutedSite(t, "EDGEPROXY_APP=web")

@@ -52,7 +52,7 @@ func (s *Store) copyRecordsLocked(ctx context.Context) {
 	}
 	s.replica.copied = k
 	// lastRows must not be behind these records, or its rows would count as edits.
-	if img, err := (rowReader{s.writer, s.readOnly}).read(ctx, Moment{}, Moment{}, changedBackends{unknown: true}); err == nil {
+	if img, err := (rowReader{s.writer, s.readOnly}).read(ctx, Moment{}, Moment{}, changeSet{unknown: true}); err == nil {
 		s.lastRows.update(img)
 	}
 }

@@ -109,7 +109,8 @@ func appsWithOtherService(before, snap *mesh.Snapshot) (apps []string) {
 		_, found := slices.BinarySearch(changed, app)
 		return found
 	}
-	usesChanged := func(app string) bool { return hasChanged(app) || hasChanged(snap.NamedBy[app]) } // see BackendService
+	// An app without a service inherits from the one that names it.
+	usesChanged := func(app string) bool { return hasChanged(app) || hasChanged(snap.NamedBy[app]) }
 	for app := range snap.Backends.Apps() {
 		if usesChanged(app) || usesChanged(snap.SiteOf(app)) {
 			apps = append(apps, app)

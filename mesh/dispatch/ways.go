@@ -83,7 +83,7 @@ func All(snap *mesh.Snapshot, site *mesh.Service) (all []Way) {
 // siteRoutes are the routes that lead away from a site.
 type siteRoutes struct {
 	usesOwnApp bool              // they leave some requests to the site's own app
-	leading    []httproute.Route // see httproute.List.Leading
+	leading    []httproute.Route // each has an app as its target, by --to or --if-missing
 	logins     []httproute.Route // each has a login server as its target
 }
 

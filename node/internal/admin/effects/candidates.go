@@ -15,7 +15,7 @@ func (c *comparison) findChanged() {
 	c.addCandidates(slices.Concat(services, slices.Collect(maps.Keys(c.hasOtherBackends)), c.appsWithOtherDenial()))
 	c.addCandidates(slices.Concat(c.before.splits(), c.after.splits())) // any app at the default listener can turn them off
 	for _, app := range services {
-		c.addCandidates(c.After.Service(app).Routes.Targets()) // see optionMistakes
+		c.addCandidates(c.After.Service(app).Routes.Targets()) // a site's change can make their --early-hints useless
 	}
 	movesEntryPoint := func(app string) bool {
 		return !slices.Equal(c.before.wantedEntryPoints(app), c.after.wantedEntryPoints(app))
