@@ -9,7 +9,7 @@ package force
 
 import (
 	"context"
-	"regexp"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -36,24 +36,42 @@ func (f Flag) Lift(refusal error) error {
 		return refusal
 	}
 	if f.notes != nil {
-		for _, cause := range causes(refusal) {
+		for cause := range strings.SplitSeq(withoutRemedies(refusal.Error(), refusal), "\n") {
 			f.notes.add("--force overrides this refusal: " + cause)
 		}
 	}
 	return nil
 }
 
-// remedy matches the end of a refusal, from the clause that names the flag or introduces a list.
-var remedy = regexp.MustCompile(`[;:] [^;:]*(--force.*|:$)`)
+// remediedError is a refusal whose message ends with advice that is useless once the flag is given.
+type remediedError struct {
+	error
+	remedy string
+}
 
-// causes returns the lines of a refusal without the advice to use the flag, and without a list of remedies.
-func causes(refusal error) (all []string) {
-	for line := range strings.SplitSeq(refusal.Error(), "\n") {
-		if !strings.HasPrefix(line, "* ") {
-			all = append(all, remedy.ReplaceAllString(line, ""))
+func (e remediedError) Unwrap() error { return e.error }
+
+// WithRemedy returns a refusal whose message is the cause and then the remedy. Lift reports only the cause.
+func WithRemedy(cause error, remedy string) error {
+	return MarkRemedy(fmt.Errorf("%w%s", cause, remedy), remedy)
+}
+
+// MarkRemedy is like WithRemedy, for a refusal that has the remedy already because callers read its fields.
+func MarkRemedy(refusal error, remedy string) error { return remediedError{refusal, remedy} }
+
+// withoutRemedies returns a message without the remedies of err and of the errors that it wraps.
+func withoutRemedies(message string, err error) string {
+	switch e := err.(type) {
+	case remediedError:
+		return strings.Replace(message, e.remedy, "", 1)
+	case interface{ Unwrap() error }:
+		return withoutRemedies(message, e.Unwrap())
+	case interface{ Unwrap() []error }:
+		for _, part := range e.Unwrap() {
+			message = withoutRemedies(message, part)
 		}
 	}
-	return all
+	return message
 }
 
 // WithReport returns a context whose flags call report once for each refusal that they lift.

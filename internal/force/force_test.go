@@ -36,11 +36,11 @@ func TestANoteHasTheCauseWithoutTheAdviceToForce(t *testing.T) {
 		notes = append(notes, strings.TrimPrefix(note, "--force overrides this refusal: "))
 	}), true)
 	_ = flag.Lift(errors.Join(
-		errors.New("Redis may ask for no password; choose one:\n* serve only local programs\n* add --force"),
-		errors.New("POP us is absent: wait until it is back, or use --force"),
-		errors.New("the socket is not allowed: add it to socket_roots"),
+		force.WithRemedy(errors.New("Redis may ask for no password"), "; choose one:\n* serve only local programs\n* add --force"),
+		fmt.Errorf("POP us %w", force.MarkRemedy(errors.New("is absent: wait, or use --force"), ": wait, or use --force")),
+		errors.New("the socket is not allowed: /run/--force"),
 	))
-	want := []string{"Redis may ask for no password", "POP us is absent", "the socket is not allowed: add it to socket_roots"}
+	want := []string{"Redis may ask for no password", "POP us is absent", "the socket is not allowed: /run/--force"}
 	if !slices.Equal(notes, want) {
 		t.Errorf("got %q, want %q", notes, want)
 	}

@@ -71,13 +71,10 @@ func TestExplain(t *testing.T) {
 }
 
 func TestExplainSaysThatAClientWaitsForALostAgent(t *testing.T) {
-	for why, want := range map[string]string{
-		mesh.NoAgent + ", which last used POP eu": "unless that agent returns",
-		"its agent reports: status 500":           "cannot be served",
-	} {
-		e := Explanation{Reason: ReasonNone, Candidates: []Candidate{{ID: "a", Excluded: Failing, Why: why}}}
+	for lacksAgent, want := range map[bool]string{true: "unless that agent returns", false: "cannot be served"} {
+		e := Explanation{Reason: ReasonNone, Candidates: []Candidate{{ID: "a", Excluded: Failing, Why: mesh.NoAgent, LacksAgent: lacksAgent}}}
 		if !strings.Contains(e.Sentence(), want) {
-			t.Errorf("%s: %s", why, e.Sentence())
+			t.Errorf("want %q in: %s", want, e.Sentence())
 		}
 	}
 }

@@ -129,7 +129,7 @@ func (e *Explanation) describeSleeper() string {
 		return slices.MinFunc(asleep, wake.Rank.Compare).ID + " is asleep, and would start"
 	}
 	for _, c := range e.Candidates {
-		if lacksAgent := c.Excluded == Failing && strings.HasPrefix(c.Why, mesh.NoAgent); lacksAgent {
+		if c.LacksAgent {
 			return c.ID + " is " + mesh.NoAgent + ", so the client is refused unless that agent returns in time"
 		}
 	}

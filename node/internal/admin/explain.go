@@ -57,6 +57,7 @@ func (a *Admin) ExplainRequest(_ context.Context, client netip.Addr, app string,
 		} else if c.Excluded != route.Included {
 			b, _ := a.router.Snapshot().Backend(c.ID)
 			c.Why = a.exclusionReason(c.Excluded, b, now)
+			c.LacksAgent = c.Excluded == route.Failing && b != nil && b.LacksAgent()
 		} else {
 			c.Why = avoided[c.ID]
 		}

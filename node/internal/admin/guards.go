@@ -9,6 +9,7 @@ import (
 	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/internal/force"
 	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/guards"
@@ -65,9 +66,10 @@ func (j *judge) silenceError(silent []string) error {
 	if len(silent) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%w: POP %s does not answer, and may have dropped the guard that this change relies on: %s; "+
-		`wait until the POP is back, remove it with "edgeproxy pop forget %s" if it is gone for good, or use --force`,
-		api.ErrConflict, human.List(silent, 5), j.reliance(), shellescape.Quote(silent[0]))
+	cause := fmt.Errorf("%w: POP %s does not answer, and may have dropped the guard that this change relies on: %s",
+		api.ErrConflict, human.List(silent, 5), j.reliance())
+	return force.WithRemedy(cause, fmt.Sprintf(`; wait until the POP is back, remove it with "edgeproxy pop forget %s" if it is gone for good, or use --force`,
+		shellescape.Quote(silent[0])))
 }
 
 func (j *judge) reliance() string {
@@ -82,9 +84,9 @@ func (j *judge) check(before, after *mesh.Snapshot, sites []string) error {
 		j.first = v
 		return errMustCatchUp
 	case hasCaughtUp && v.IsLaunch:
-		return j.forced.Lift(fmt.Errorf("%w: another change has just dropped a guard, so this one would open app %q to everyone; it has relied on %s; "+
-			`see "edgeproxy history", and if the app is meant to be public, repeat the command or use --force`,
-			api.ErrConflict, v.App, human.List(j.first.Guards, 5)))
+		cause := fmt.Errorf("%w: another change has just dropped a guard, so this one would open app %q to everyone; it has relied on %s",
+			api.ErrConflict, v.App, human.List(j.first.Guards, 5))
+		return j.forced.Lift(force.WithRemedy(cause, `; see "edgeproxy history", and if the app is meant to be public, repeat the command or use --force`))
 	}
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/edgeproxy/edgeproxy/internal/force"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 	"github.com/edgeproxy/edgeproxy/node/internal/meshwide"
@@ -91,6 +92,7 @@ func shutOutRefusal(before, after *mesh.Snapshot, pop POP) error {
 	if pop.App == dispatch.AllApps {
 		remedy = `with the setting app: '*' it also serves the apps with --listen, so first remove that setting, or make one of the apps --private`
 	}
-	return fmt.Errorf(`the rule "deny %s" of app %q would also shut out clients of app %q, because the default listener (%s) serves both, `+
-		"and cannot tell which one a client wants; %s; or use --force", added[i].Rule.Clients, added[i].Rule.App, added[i].Other, pop.Listen, remedy)
+	cause := fmt.Errorf(`the rule "deny %s" of app %q would also shut out clients of app %q, because the default listener (%s) serves both, `+
+		"and cannot tell which one a client wants", added[i].Rule.Clients, added[i].Rule.App, added[i].Other, pop.Listen)
+	return force.WithRemedy(cause, "; "+remedy+"; or use --force")
 }

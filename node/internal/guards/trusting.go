@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"al.essio.dev/pkg/shellescape"
+	"github.com/edgeproxy/edgeproxy/internal/force"
 	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
@@ -63,14 +64,14 @@ func trustingRefusal(before, after *mesh.Snapshot, pop POP) error {
 	if first.listener.isDefault {
 		place = "the default listener (" + place + ")"
 	}
-	return fmt.Errorf("every client of %s would reach the loopback backend %s and look local to it, "+
-		"and %s (port %d) may ask local clients for no password; "+
-		"choose one and try again, or set listen, client_rules or proxy_protocol in your file:\n"+
-		"* serve only programs on the POPs' machines: edgeproxy service set %[5]s --listen 127.0.0.1:PORT\n"+
-		"* admit only your networks: edgeproxy client allow NETWORK --app %[5]s, and edgeproxy client deny all --app %[5]s\n"+
+	cause := fmt.Errorf("every client of %s would reach the loopback backend %s and look local to it, "+
+		"and %s (port %d) may ask local clients for no password", place, human.List(sortedSet(ids), 5), trustingServers[port], port)
+	return force.WithRemedy(cause, fmt.Sprintf("; choose one and try again, or set listen, client_rules or proxy_protocol in your file:\n"+
+		"* serve only programs on the POPs' machines: edgeproxy service set %[1]s --listen 127.0.0.1:PORT\n"+
+		"* admit only your networks: edgeproxy client allow NETWORK --app %[1]s, and edgeproxy client deny all --app %[1]s\n"+
 		"* add --proxy-protocol v2, if the server reads that header\n"+
 		"* add --force, if the server asks every client for a password",
-		place, human.List(sortedSet(ids), 5), trustingServers[port], port, shellescape.Quote(cmp.Or(first.site, "APP")))
+		shellescape.Quote(cmp.Or(first.site, "APP"))))
 }
 
 // OpenServer is a trusting server that strangers reach.

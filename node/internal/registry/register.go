@@ -256,7 +256,7 @@ func Unregister(tx *sqlite.Tx, id string, at netip.AddrPort) error {
 }
 
 // unregistered is the failure of a disabled backend whose agent has ended. It keeps clients from the old address if
-// an operator enables the backend before it has expired.
+// an operator enables the backend before it has expired. Like mesh.Asleep, it is a state that rows store, so its words must not change.
 const unregistered = "it has unregistered the backend"
 
 // outlastsItsAgent reports whether an operator has disabled a backend. Its row must then stay, or the next

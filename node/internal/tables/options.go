@@ -74,8 +74,8 @@ func (change OptionChange) CheckKnown(owner sqlite.Table) error {
 			continue
 		}
 		if older := change.Older(); len(older) > 0 {
-			refusal := fmt.Errorf(`%w: %s is not supported by POP %s: upgrade that POP first, or use --force ("force": true in the API)`,
-				api.ErrConflict, describe(&c), strings.Join(older, ", "))
+			cause := fmt.Errorf("%w: %s is not supported by POP %s", api.ErrConflict, describe(&c), strings.Join(older, ", "))
+			refusal := force.WithRemedy(cause, `: upgrade that POP first, or use --force ("force": true in the API)`)
 			if err := change.Force.Lift(refusal); err != nil {
 				return err
 			}

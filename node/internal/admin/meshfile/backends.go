@@ -135,7 +135,8 @@ func unknownRegionError(pop string, regions Regions) error {
 	case pop == "":
 		return &mesh.FieldError{Field: "region", Message: "is missing; give a code such as eu, or the backend's POP as pop"}
 	case len(regions) == 0:
-		return &mesh.FieldError{Field: "region", Message: "is missing, and only a running POP can derive it; give it, or use --force"}
+		const remedy = "; give it, or use --force"
+		return force.MarkRemedy(&mesh.FieldError{Field: "region", Message: "is missing, and only a running POP can derive it" + remedy}, remedy)
 	}
 	remedy := cmp.Or(human.DidYouMean(human.Nearest(pop, maps.Keys(regions))), "; let it join first, or give region")
 	return &mesh.FieldError{Field: "pop", Message: fmt.Sprintf("the mesh has no POP %s to take the region from%s", pop, remedy)}

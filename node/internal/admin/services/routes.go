@@ -114,8 +114,9 @@ func UnmarkedTargets(service *mesh.Service, serviceOf func(app string) mesh.Serv
 	})
 }
 
-var errLoginWithoutTLS = errors.New("without TLS anybody on the way can read the passwords and login cookies, and no client can send a certificate: " +
-	"use a service with TLS and without --plain serve; --user and --forward-auth also work with --force if another proxy ends TLS")
+var errLoginWithoutTLS = force.WithRemedy(
+	errors.New("without TLS anybody on the way can read the passwords and login cookies, and no client can send a certificate"),
+	": use a service with TLS and without --plain serve; --user and --forward-auth also work with --force if another proxy ends TLS")
 
 // CheckRoutes returns an error if the routes or the maintenance of a service do not fit its other options.
 // old is the service before the change.
@@ -147,10 +148,10 @@ func CheckRoutes(old, service *mesh.Service, forced force.Flag) error {
 func CheckExceptions(old, service *mesh.Service, forced force.Flag) error {
 	for _, r := range service.Routes {
 		if clients := r.AccidentalExceptions(old.Routes.Find(r.Pattern)); clients != nil {
+			const remedy = "; remove the exception, or give --force if they need no login"
 			refusal := &mesh.FieldError{Field: "routes", Message: fmt.Sprintf("clients from %s would skip the login of the route %s, "+
-				"because one exception covers its rate limit and its login; remove the exception, or give --force if they need no login",
-				human.List(clients, 5), r.Pattern)}
-			if err := forced.Lift(refusal); err != nil {
+				"because one exception covers its rate limit and its login%s", human.List(clients, 5), r.Pattern, remedy)}
+			if err := forced.Lift(force.MarkRemedy(refusal, remedy)); err != nil {
 				return err
 			}
 		}

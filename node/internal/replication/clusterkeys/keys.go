@@ -171,8 +171,8 @@ func (k *Keys) Add(text string, now int64) (api.ClusterKey, error) {
 func (k *Keys) Use(id string, forced force.Flag, now int64) error {
 	if _, lacking := k.users.Acceptance(id); len(lacking) > 0 {
 		if _, ok := k.Credentials.Keyring().Key(id); ok {
-			refusal := fmt.Errorf("%w: POP %s does not accept that cluster key yet: wait until \"edgeproxy keys list\" shows that every POP accepts the key, or use --force",
-				api.ErrConflict, strings.Join(lacking, ", "))
+			cause := fmt.Errorf("%w: POP %s does not accept that cluster key yet", api.ErrConflict, strings.Join(lacking, ", "))
+			refusal := force.WithRemedy(cause, `: wait until "edgeproxy keys list" shows that every POP accepts the key, or use --force`)
 			if err := forced.Lift(refusal); err != nil {
 				return err
 			}
@@ -184,8 +184,8 @@ func (k *Keys) Use(id string, forced force.Flag, now int64) error {
 // Remove makes all POPs refuse a key. Unless it is forced, no POP may be absent.
 func (k *Keys) Remove(id string, forced force.Flag, now int64) error {
 	if away := k.users.Absent(); len(away) > 0 {
-		refusal := fmt.Errorf("%w: POP %s is absent and may have only the cluster key that you want to remove: wait until that POP is back, remove the POP with \"edgeproxy pop forget\", or use --force",
-			api.ErrConflict, strings.Join(away, ", "))
+		cause := fmt.Errorf("%w: POP %s is absent and may have only the cluster key that you want to remove", api.ErrConflict, strings.Join(away, ", "))
+		refusal := force.WithRemedy(cause, `: wait until that POP is back, remove the POP with "edgeproxy pop forget", or use --force`)
 		if err := forced.Lift(refusal); err != nil {
 			return err
 		}

@@ -55,7 +55,8 @@ func (p *POPs) Drain(ctx context.Context, name string, d api.Drain) error {
 		return notFoundError(name, all)
 	}
 	if !slices.ContainsFunc(all, func(p api.POPInfo) bool { return p.Node != name && p.State == string(steering.Ready) }) {
-		refusal := fmt.Errorf("%w: no other POP is ready, so new clients would have nowhere to go; use --force to drain the POP anyway", api.ErrConflict)
+		cause := fmt.Errorf("%w: no other POP is ready, so new clients would have nowhere to go", api.ErrConflict)
+		refusal := force.WithRemedy(cause, "; use --force to drain the POP anyway")
 		if err := force.New(ctx, d.Force).Lift(refusal); err != nil {
 			return err
 		}
