@@ -118,7 +118,6 @@ func TestExplainSays503ForATargetWithAnInvalidRestriction(t *testing.T) {
 	}
 	_, port, _ := net.SplitHostPort(site.Listen[0])
 	explain := "explain 192.0.2.1 --url https://localhost:" + port
-	p.MustRun(t, "service", "add", "api")
 	harness.ExpectOutput(t, p, explain+"/api/x", "goes to api-1")
 
 	p.SQL(t, "INSERT INTO options VALUES ('services/api/restrict_routes', '/x allow=nowhere')")
