@@ -103,9 +103,9 @@ func (a *Admin) preview(plan *meshfile.Plan, before *mesh.Snapshot, j *judge) (a
 		if d.Section == sqlite.Services.Name {
 			for _, advice := range warnings.WebsiteAdvice(change.After, d.Name) {
 				// The next apply would undo the command alone. expose, which has no file, removes these words.
-				if advice += `; also add "hard: NUMBER" to the file`; !slices.Contains(applied.Notes, advice) {
-					applied.Notes = append(applied.Notes, advice)
-				}
+				forFile := advice + `; also add "hard: NUMBER" to the file`
+				applied.Notes = slices.DeleteFunc(applied.Notes, func(note string) bool { return note == advice || note == forFile })
+				applied.Notes = append(applied.Notes, forFile)
 			}
 		}
 	}

@@ -108,7 +108,8 @@ func endingTokens(v *view) (all []api.Warning) {
 		}
 		effect := "; their backends then get no clients, so restart the agents with a new token before that"
 		if isRefused {
-			effect = ", so their heartbeats are refused and their backends expire; restart the agents with a new token"
+			effect = ", so their heartbeats are refused and their backends expire; restart the agents with a new token, and this warning ends after " +
+				v.HeartbeatTTL.String()
 		}
 		w.Text = "agents use the token " + use.token.Name + ", which " + state + effect
 		if use.app != "" {
