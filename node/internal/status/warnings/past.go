@@ -21,7 +21,8 @@ type Past interface {
 }
 
 func (e *entry) isWorthKeeping(now time.Time) bool {
-	return e.logged && e.Severity != advice && now.Sub(e.began) >= minRecorded
+	haveClientsFailed := e.Help == "clients-fail" && e.Severity == outage // a quick undo can end it within seconds
+	return e.logged && e.Severity != advice && (haveClientsFailed || now.Sub(e.began) >= minRecorded)
 }
 
 func (t *Tracker) pastWarning(e *entry, state string, now time.Time) requestlog.PastWarning {

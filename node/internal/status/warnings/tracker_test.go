@@ -23,6 +23,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/failures"
 	"github.com/edgeproxy/edgeproxy/proxy/outcome"
+	"github.com/edgeproxy/edgeproxy/proxy/requestlog"
 	"github.com/edgeproxy/edgeproxy/proxy/route"
 	"github.com/edgeproxy/edgeproxy/proxy/route/affinity"
 	"github.com/rs/zerolog"
@@ -295,6 +296,27 @@ func TestOutageStaysOneWarningWhileItsReasonChanges(t *testing.T) {
 		all := us.list()
 		if len(all) != 1 || keyOf(all[0]) != keyOf(first) || !all[0].Since.Equal(first.Since) || !strings.Contains(all[0].Text, outcome.Cause("no_backend")) {
 			t.Errorf("%+v became %+v", first, all)
+		}
+	})
+}
+
+// pastWarnings implements Past.
+type pastWarnings []requestlog.PastWarning
+
+func (p *pastWarnings) AddWarning(w requestlog.PastWarning) { *p = append(*p, w) }
+
+func TestOutageOfClientsIsKeptHoweverShort(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		us, _ := twoPOPs()
+		var past pastWarnings
+		us.tracker.parts.Past = &past
+		us.failing = []failures.Failure{{POP: "us", App: "web", Reason: "connect_failed", Failed: 5}}
+		us.list()
+		time.Sleep(time.Second)
+		us.failing = nil
+		us.list()
+		if len(past) != 1 || past[0].Help != "clients-fail" {
+			t.Errorf("the past warnings are %+v, want the outage", past)
 		}
 	})
 }
