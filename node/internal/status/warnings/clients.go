@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/failures"
 	"github.com/edgeproxy/edgeproxy/proxy/outcome"
 	"github.com/edgeproxy/edgeproxy/proxy/route/outlier"
@@ -131,14 +133,29 @@ func failingBackends(v *view) []api.Warning {
 		if b.Reason == outcome.Closed {
 			cause = "it breaks their connections without an answer, so it is now the last choice"
 		}
-		w := api.Warning{App: b.App, Subject: b.ID, Command: withRequests(v, b.App, "--backend "+shellescape.Quote(b.ID), drainCommand(v.snap, b.ID)),
+		w := api.Warning{App: b.App, Subject: b.ID,
 			Text: fmt.Sprintf("%s: the backend %s fails most of its clients, while others serve: %s", cmp.Or(b.App, "(no app)"), b.ID, cause)}
-		if b.LostClients {
-			w.Severity, w.Text = risk, w.Text+lostClientsClause(b.App)
+		command, clause, changeCommand := drainCommand(v.snap, b.ID), "", ""
+		if !v.hasWorkingBackend(b.App) { // the others belong to another app, and a drain would leave this one without a backend
+			command = "edgeproxy backend list"
+			clause, changeCommand = switchTo(v, b.App)
 		}
+		if b.LostClients {
+			w.Severity, clause, changeCommand = risk, lostClientsClause(b.App), ""
+		}
+		w.Text += clause
+		w.Command = strings.TrimSpace(withRequests(v, b.App, "--backend "+shellescape.Quote(b.ID), command) + "\n" + changeCommand)
 		all = append(all, w)
 	}
 	return all
+}
+
+// hasWorkingBackend reports whether an app has a backend that takes new clients, and does not fail most of them.
+func (v *view) hasWorkingBackend(app string) bool {
+	failing := v.Outcomes.Findings().Backends
+	return mesh.Any(v.snap.OfApp(app), func(b *mesh.Backend) bool {
+		return v.canServe(b) && !slices.ContainsFunc(failing, func(f failures.BackendFailure) bool { return f.ID == b.ID })
+	})
 }
 
 func lostNames(v *view) (all []api.Warning) {

@@ -78,7 +78,26 @@ func changeBefore(v *view, f failures.Failure, hasOtherCause bool) (clause, comm
 	if !canUndo || hasOtherCause || f.FormerApp != "" {
 		return clause, ""
 	}
-	return clause, cmp.Or(repairingUndo(v, c, later), "edgeproxy history "+shellescape.Quote(c.ID))
+	return clause, undoOrShow(v, c, later)
+}
+
+// switchTo names the last change of the last day that has given an app more clients. The results are as for changeBefore.
+func switchTo(v *view, app string) (clause, command string) {
+	changes := v.changesSince(v.now.Add(-citedFor))
+	i := slices.IndexFunc(changes, func(c history.Change) bool { return movedShares(v.snap, c)[app] > 0 })
+	if i < 0 {
+		return "", ""
+	}
+	c, later := changes[i], changes[:i]
+	if _, canUndo := cite(c, v.now, later); canUndo {
+		command = undoOrShow(v, c, later)
+	}
+	return fmt.Sprintf("; the change %s has sent clients to app %s", c.ID, app), command
+}
+
+// undoOrShow returns the undo of a change if that can repair an outage, or else the command that shows the change.
+func undoOrShow(v *view, c history.Change, later []history.Change) string {
+	return cmp.Or(repairingUndo(v, c, later), "edgeproxy history "+shellescape.Quote(c.ID))
 }
 
 // isSwitchToDownApp reports whether a change shortly before t has given more clients to an app that is down now.
