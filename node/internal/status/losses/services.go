@@ -3,6 +3,7 @@ package losses
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -32,10 +33,26 @@ var currentApps = mesh.NewPerService(appsOf)
 
 // isServed reports whether all clients of a service find an app with a serving backend. A fallback does not count.
 func isServed(snap *mesh.Snapshot, s *mesh.Service, serving map[string]int) bool {
-	return !slices.ContainsFunc(dispatch.Needed(snap, s), func(w dispatch.Way) bool {
-		app, ok := w.Serving(func(app string) bool { return serving[app] > 0 })
-		return w.RouterOptions == nil && (!ok || app.IsFallback) // a router need not have tenants
+	return len(UnservedWays(snap, s, func(app string) bool { return serving[app] > 0 })) == 0
+}
+
+// UnservedWays returns the ways of a service that lead to no app that serves, or only to a fallback.
+func UnservedWays(snap *mesh.Snapshot, s *mesh.Service, serves func(app string) bool) []dispatch.Way {
+	return slices.DeleteFunc(dispatch.Needed(snap, s), func(w dispatch.Way) bool {
+		app, ok := w.Serving(serves)
+		isServed := ok && !app.IsFallback
+		return isServed || w.RouterOptions != nil // a router need not have tenants
 	})
+}
+
+// describeUnserved names the apps and the route of the first unserved way of a service, which must have one.
+func describeUnserved(snap *mesh.Snapshot, s *mesh.Service, serving map[string]int) string {
+	w := UnservedWays(snap, s, func(app string) bool { return serving[app] > 0 })[0]
+	apps := strings.Join(w.Regular(), ", ")
+	if w.Route.Path == "" {
+		return apps
+	}
+	return fmt.Sprintf("%s (route %s)", apps, w.Route.Pattern)
 }
 
 // misdirected returns a warning for each service that a change has sent to apps without a serving backend.
@@ -73,7 +90,7 @@ func (m *Monitor) misdirected(snap *mesh.Snapshot, serving map[string]int, recen
 			}
 		}
 		if v.cause != nil {
-			text := s.App + ": a change of --to or of a route sent its clients to an app without a serving backend"
+			text := s.App + ": a change of --to or of a route sent its clients to an app without a serving backend: " + describeUnserved(snap, s, serving)
 			all = append(all, api.AppWarning{App: s.App, Warning: newWarning(text, v.lostAt, v.cause)})
 		}
 	}

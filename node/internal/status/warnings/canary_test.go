@@ -88,3 +88,33 @@ func TestLossIsNoOutageIfOtherAppsServeOnEachWay(t *testing.T) {
 		}
 	}
 }
+
+func TestUndoneReleaseIsStillCitedInPlaceOfItsDrain(t *testing.T) {
+	us, _ := twoPOPs()
+	us.addService("shop", ":80")
+	us.addBackend("shop-1", "shop")
+	us.addBackend("next-1", "next")
+	drain := history.Change{ID: "us:5", At: 1e12 - 1e3, Rows: []history.Row{{Table: "backends", Key: crdt.TextValue("shop-1"), Existed: true}}}
+	us.changes = []history.Change{{ID: "us:6", At: 1e12 + 9e3, Author: history.Author{Undoes: "us:5 us:4"}}, drain, changeOfTo("us:4", 1e12-2e3, "next")}
+	us.failing = []failures.Failure{{App: "shop", Reason: outcome.ServerError.String(), Since: 1e9, FormerApp: "next"}}
+	if w := us.list()[0]; !strings.Contains(w.Text, "2s after the change us:4, which is undone") {
+		t.Errorf("got %+v", w)
+	}
+}
+
+func TestWrongRouteComesBeforeItsFailuresInOneGroup(t *testing.T) {
+	us, _ := twoPOPs()
+	us.addService("shop", ":80", "http", "1.1", "restrict_routes", "/api to=apii\n/blog to=blog")
+	us.addBackend("shop-1", "shop")
+	us.addBackend("blog-1", "blog")
+	us.findings.Sites = map[string]outcome.Verdict{"shop": {NoBackendFor: []string{"apii"}}}
+	us.failing = []failures.Failure{{App: "apii", Reason: outcome.NoBackend.String()}, {App: "blog", Reason: outcome.ServerError.String()}}
+	us.facts.Losses = []api.AppWarning{{App: "shop", Text: "a change of a route"}}
+	got := ""
+	for _, w := range us.list() {
+		got += w.Help + "=" + w.Group + " "
+	}
+	if !strings.HasPrefix(got, "backends-lost-by-a-change=shop clients-fail=shop clients-fail=blog ") {
+		t.Error(got)
+	}
+}

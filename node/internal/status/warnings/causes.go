@@ -2,12 +2,14 @@ package warnings
 
 import (
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 	"github.com/edgeproxy/edgeproxy/node/internal/status/failures"
+	"github.com/edgeproxy/edgeproxy/node/internal/status/losses"
 )
 
 // A POP that does not answer is the cause of the warnings about its backends, as a parent host is in Nagios.
@@ -99,6 +101,27 @@ func setCauses(all []api.Warning, v *view) {
 	for i, w := range all {
 		if pop := SilentPOP(w); pop != "" && hasEffects[pop] {
 			all[i].Cause = pop
+		}
+	}
+}
+
+// misdirectedWays returns the ways without a serving backend if w is the outage about the change that has led clients there.
+func (v *view) misdirectedWays(w api.Warning) []dispatch.Way {
+	isSource := func(l api.AppWarning) bool { return l.Lost == 0 && l.App == w.App && strings.HasPrefix(w.Text, l.Text) }
+	if w.Severity != outage || !slices.ContainsFunc(v.Losses, isSource) {
+		return nil
+	}
+	return losses.UnservedWays(v.snap, new(v.snap.Service(w.App)), v.hasServingBackend)
+}
+
+// putMisdirectionsFirst moves the outages that a wrong --to or route has caused before the failures of their clients.
+func putMisdirectionsFirst(all []api.Warning, v *view) {
+	moved := 0
+	for i, w := range all {
+		if len(v.misdirectedWays(w)) > 0 {
+			copy(all[moved+1:], all[moved:i])
+			all[moved] = w
+			moved++
 		}
 	}
 }

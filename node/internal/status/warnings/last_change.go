@@ -35,7 +35,9 @@ func (v *view) changesSince(t time.Time) []history.Change {
 
 // lastChange returns the last change that concerns an app's clients in the day before t, and the later changes, the latest
 // first. Changes to backends count only if those get clients: a deploy drains the former ones right after its switch.
-func lastChange(v *view, app string, t time.Time) (_ history.Change, later []history.Change, found bool) {
+// If a change has since taken the clients off the failing app, only the backends of that app count.
+func lastChange(v *view, f failures.Failure, t time.Time) (_ history.Change, later []history.Change, found bool) {
+	app := f.App
 	service := new(v.snap.Service(app))
 	apps, serving := append(dispatch.Senders(v.snap, app), app), slices.Collect(maps.Keys(dispatch.Shares(v.snap, service)))
 	for _, way := range dispatch.Needed(v.snap, service) {
@@ -44,6 +46,9 @@ func lastChange(v *view, app string, t time.Time) (_ history.Change, later []his
 	if app == "" {
 		atDefault := v.Listener.Apps(v.snap)
 		apps, serving = append(apps, atDefault...), append(serving, atDefault...)
+	}
+	if f.FormerApp != "" {
+		serving = []string{f.FormerApp}
 	}
 	matches := func(r history.Row) bool {
 		if table, _ := ownerOf(r); table == "backends" {
@@ -67,7 +72,7 @@ func lastChange(v *view, app string, t time.Time) (_ history.Change, later []his
 // has gone down right afterwards. Package losses and lastChangeOfBackend find the other changes that can cause that.
 func changeBefore(v *view, f failures.Failure, hasOtherCause bool) (clause, command string) {
 	began := time.Unix(int64(f.Since), 0)
-	c, later, found := lastChange(v, f.App, began)
+	c, later, found := lastChange(v, f, began)
 	if !found {
 		return "", ""
 	}

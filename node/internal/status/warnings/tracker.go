@@ -13,7 +13,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/geo/steering"
 	"github.com/edgeproxy/edgeproxy/internal/loops"
-	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 	"github.com/edgeproxy/edgeproxy/proxy/requestlog"
 	"github.com/rs/zerolog"
@@ -136,7 +135,8 @@ func (t *Tracker) publish(v *view) []api.Warning {
 		}
 	}
 	slices.SortFunc(all, worstFirst)
-	setGroups(all, v.snap)
+	putMisdirectionsFirst(all, v)
+	setGroups(all, v)
 	setCauses(all, v)
 	omitContainedUndos(all)
 	for i, w := range all {
@@ -147,8 +147,8 @@ func (t *Tracker) publish(v *view) []api.Warning {
 }
 
 // setGroups puts the warnings about an app, and about those of its --to and --fallback, into the group of its first
-// outage. all has the worst first.
-func setGroups(all []api.Warning, snap *mesh.Snapshot) {
+// outage. So it does with the targets of routes that a change has left without a backend. all has the worst first.
+func setGroups(all []api.Warning, v *view) {
 	groups := map[string]string{} // by app
 	for i, w := range all {
 		if w.Severity == advice || !isAboutServing(w) {
@@ -156,8 +156,11 @@ func setGroups(all []api.Warning, snap *mesh.Snapshot) {
 		}
 		if w.Severity == outage && groups[w.App] == "" {
 			groups[w.App] = cmp.Or(w.App, "(no app)")
-			for _, app := range dispatch.Own(snap, w.App).Apps {
-				groups[app.Name] = cmp.Or(groups[app.Name], groups[w.App])
+			for _, way := range append(v.misdirectedWays(w), dispatch.Own(v.snap, w.App)) {
+				groups[way.Target.App] = cmp.Or(groups[way.Target.App], groups[w.App])
+				for _, app := range way.Apps {
+					groups[app.Name] = cmp.Or(groups[app.Name], groups[w.App])
+				}
 			}
 		}
 		all[i].Group = groups[w.App]

@@ -25,7 +25,7 @@ func TestUndoIsLeftOutIfAnotherOfTheOutageContainsIt(t *testing.T) {
 		us.changes = []history.Change{{ID: "us:4", At: 1e12, Complete: true, Rows: []history.Row{{Table: "services", Key: crdt.TextValue("web")}}}}
 		us.failing = []failures.Failure{{App: "web", Since: 1e9, Place: "/cart", Where: "/cart"}}
 		undo := "edgeproxy undo " + loss[1]
-		us.facts.Losses = []api.AppWarning{{App: loss[0], Text: "lost", Command: undo}}
+		us.facts.Losses = []api.AppWarning{{App: loss[0], Lost: 1, Text: "lost", Command: undo}}
 		all := us.list()
 		if len(all) != 2 || all[1].Command != undo {
 			t.Fatalf("%v: got %+v", loss, all)

@@ -118,7 +118,7 @@ func (v *view) mayHaveVisitors(app string) bool {
 // failsOnlyUnvisited reports whether each way of a service has a serving backend, or has had no visitor.
 func (v *view) failsOnlyUnvisited(app string) bool {
 	failsVisitors := func(w dispatch.Way) bool {
-		first, isServed := w.Serving(func(app string) bool { return mesh.Any(v.snap.OfApp(app), v.canServe) })
+		first, isServed := w.Serving(v.hasServingBackend)
 		fails := !isServed || first.IsFallback
 		return fails && !v.unvisited()[w.Target.App]
 	}
