@@ -55,6 +55,13 @@ var singleFaults = map[string]singleFault{
 		},
 		cause: "docs: ", effects: []string{"for writes to /orders", "status 5xx", "after the change", "edgeproxy undo"}, undoes: true,
 	},
+	"bad-canary": {
+		inject: func(t *testing.T, m *fiveApps) {
+			m.near.MustRun(t, "backend", "add", "next-1", "--app", "next", "--pop", m.near.Node, "--addr", m.serve(t, "next-1", everyPath))
+			m.near.MustRun(t, "service", "set", "docs", "--to", "docs=50,next=50")
+		},
+		cause: "the change", effects: []string{"next-1 fails most of its clients", "has sent clients to app next", "edgeproxy undo"}, undoes: true,
+	},
 	"wrong-change": {
 		inject: func(t *testing.T, m *fiveApps) {
 			m.near.MustRun(t, "backend", "set", "docs-1", "--addr", m.network.HostAddr()+":1")
@@ -184,10 +191,12 @@ func startFiveApps(t *testing.T) *fiveApps {
 	return m
 }
 
-// serve starts the server of a backend, which fails one path, and returns its address.
+const everyPath = "*"
+
+// serve starts the server of a backend, which fails one path or everyPath, and returns its address.
 func (m *fiveApps) serve(t *testing.T, id, brokenPath string) string {
 	handler := func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == brokenPath {
+		if r.URL.Path == brokenPath || brokenPath == everyPath {
 			w.WriteHeader(http.StatusInternalServerError)
 		}
 	}
