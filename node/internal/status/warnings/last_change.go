@@ -35,7 +35,9 @@ func (v *view) changesSince(t time.Time) []history.Change {
 
 // lastChange returns the last change that concerns an app's clients in the day before t, and the later changes, the latest
 // first. Changes to backends count only if those get clients: a deploy drains the former ones right after its switch.
-func lastChange(v *view, app string, t time.Time) (_ history.Change, later []history.Change, found bool) {
+// If a change has since taken the clients off the failing app, only the backends of that app count.
+func lastChange(v *view, f failures.Failure, t time.Time) (_ history.Change, later []history.Change, found bool) {
+	app := f.App
 	service := new(v.snap.Service(app))
 	apps, serving := append(dispatch.Senders(v.snap, app), app), slices.Collect(maps.Keys(dispatch.Shares(v.snap, service)))
 	for _, way := range dispatch.Needed(v.snap, service) {
@@ -44,6 +46,9 @@ func lastChange(v *view, app string, t time.Time) (_ history.Change, later []his
 	if app == "" {
 		atDefault := v.Listener.Apps(v.snap)
 		apps, serving = append(apps, atDefault...), append(serving, atDefault...)
+	}
+	if f.FormerApp != "" {
+		serving = []string{f.FormerApp}
 	}
 	matches := func(r history.Row) bool {
 		if table, _ := ownerOf(r); table == "backends" {
@@ -67,7 +72,7 @@ func lastChange(v *view, app string, t time.Time) (_ history.Change, later []his
 // has gone down right afterwards. Package losses and lastChangeOfBackend find the other changes that can cause that.
 func changeBefore(v *view, f failures.Failure, hasOtherCause bool) (clause, command string) {
 	began := time.Unix(int64(f.Since), 0)
-	c, later, found := lastChange(v, f.App, began)
+	c, later, found := lastChange(v, f, began)
 	if !found {
 		return "", ""
 	}
@@ -78,7 +83,26 @@ func changeBefore(v *view, f failures.Failure, hasOtherCause bool) (clause, comm
 	if !canUndo || hasOtherCause || f.FormerApp != "" {
 		return clause, ""
 	}
-	return clause, cmp.Or(repairingUndo(v, c, later), "edgeproxy history "+shellescape.Quote(c.ID))
+	return clause, undoOrShow(v, c, later)
+}
+
+// switchTo names the last change of the last day that has given an app more clients. The results are as for changeBefore.
+func switchTo(v *view, app string) (clause, command string) {
+	changes := v.changesSince(v.now.Add(-citedFor))
+	i := slices.IndexFunc(changes, func(c history.Change) bool { return movedShares(v.snap, c)[app] > 0 })
+	if i < 0 {
+		return "", ""
+	}
+	c, later := changes[i], changes[:i]
+	if _, canUndo := cite(c, v.now, later); canUndo {
+		command = undoOrShow(v, c, later)
+	}
+	return fmt.Sprintf("; the change %s has sent clients to app %s", c.ID, app), command
+}
+
+// undoOrShow returns the undo of a change if that can repair an outage, or else the command that shows the change.
+func undoOrShow(v *view, c history.Change, later []history.Change) string {
+	return cmp.Or(repairingUndo(v, c, later), "edgeproxy history "+shellescape.Quote(c.ID))
 }
 
 // isSwitchToDownApp reports whether a change shortly before t has given more clients to an app that is down now.
