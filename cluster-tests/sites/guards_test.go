@@ -35,13 +35,14 @@ func TestAChangeThatReliesOnAGuardWaitsForEveryPOP(t *testing.T) {
 	harness.Overwrite(t, noRules, []byte("client_rules: []"))
 	s.stopFar(t)
 
-	refusal := []string{"POP " + s.far.Node + " does not answer", "--allow of the route /", "pop forget " + s.far.Node, "--force"}
+	cause := []string{"POP " + s.far.Node + " does not answer", "--allow of the route /"}
+	refusal := append(cause, "pop forget "+s.far.Node, "--force")
 	var commands sync.WaitGroup // each waits for 2 s
 	for _, command := range []string{"client forget all --app web", "undo " + rule, "undo --yes " + rule, "apply --prune --dry-run " + noRules} {
 		commands.Go(func() { expectSaid(t, s.near, command, 1, refusal...) })
 	}
 	commands.Wait()
-	expectSaid(t, s.near, "client forget all --app web --force", 0, append(refusal, "note: --force overrides")...)
+	expectSaid(t, s.near, "client forget all --app web --force", 0, append(cause, "note: --force overrides")...)
 	harness.MustRunAt(t, s.near, "client deny all --app web")
 
 	s.far.Start(t)
