@@ -158,7 +158,7 @@ func TestPackages(t *testing.T) {
 			harness.ExpectWords(t, out, want, hint)
 			us.run("systemctl stop trial")
 		}
-		harness.ExpectWords(t, us.run("edgeproxy restore /tmp/copy.db "+hint+" 2>&1"), "the other POPs keep the changes")
+		harness.ExpectWords(t, us.run("edgeproxy restore /tmp/copy.db "+hint+" 2>&1"), "the mesh keeps the changes")
 		us.run("systemctl start edgeproxy")
 		us.waitFor("edgeproxy healthcheck")
 	})
