@@ -104,9 +104,10 @@ func (e *emptyApps) findUnvisited(v *view) map[string]bool {
 }
 
 // mayHaveVisitors reports whether this POP has served a visitor at a site or a path that leads to an app, or has had no
-// backend for one. It also returns true if the app can have clients without HTTP, because the POP keeps no record of those.
+// backend for one. It also returns true for a login server, and if the app can have clients without HTTP, because
+// the POP keeps no record of those.
 func (v *view) mayHaveVisitors(app string) bool {
-	if app == "" || v.Listener.Serves(v.snap, app) {
+	if app == "" || v.Listener.Serves(v.snap, app) || dispatch.LoginSites(v.snap, app) != nil {
 		return true
 	}
 	return slices.ContainsFunc(v.waysTo(app), func(w dispatch.Way) bool {
