@@ -12,6 +12,11 @@ func SameName(a, b string) bool {
 	return same
 }
 
+// NameBeginsWith is SameName for the beginning of a name.
+func NameBeginsWith(name, prefix string) bool {
+	return len(name) >= len(prefix) && SameName(name[:len(prefix)], prefix)
+}
+
 // FoldName returns a byte of a header's name in lower case, and all punctuation as a hyphen.
 func FoldName(c byte) byte {
 	switch {

@@ -172,7 +172,8 @@ func issuer(c mesh.Cert, key string) string {
 func (p *Picture) obsoleteCert(self string, state *heldState, now time.Time) (row mesh.Cert, found bool) {
 	for _, c := range p.Snapshot.Certs {
 		leaf := state.chains[c.Chain].leaf
-		if isValid := leaf != nil && !now.After(leaf.NotAfter); isValid || state.needs(c) || state.covers(c) {
+		isValid := leaf != nil && !now.After(leaf.NotAfter)
+		if isValid || state.needs(c) || state.covers(c) {
 			continue
 		}
 		runsElsewhere := c.POP != self && p.isRunning(c, now)

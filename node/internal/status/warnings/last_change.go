@@ -156,7 +156,7 @@ func precedes(c history.Change, t time.Time) bool {
 	return t.Sub(time.UnixMilli(c.At)) > -2*time.Second
 }
 
-// cite returns a clause that says how long after c the time t is. canUndo is false if the history lacks the rows of c, if
+// cite returns a clause with the time from the change c until t. canUndo is false if the history lacks the rows of c, if
 // one of changes has undone it, or if it is an undo: failures can outlast the undo that repairs them.
 func cite(c history.Change, t time.Time, changes []history.Change) (clause string, canUndo bool) {
 	distance := max(t.Sub(time.UnixMilli(c.At)), time.Second).Round(time.Second)
