@@ -25,10 +25,14 @@ type Change struct {
 	At     time.Time `json:"at"`
 	POP    string    `json:"pop"`
 	By     string    `json:"by"`               // name of a token, or user@machine; empty: unknown
-	Via    string    `json:"via"`              // api, cli, sqlite3, undo or restore
+	Via    string    `json:"via"`              // api, cli, sqlite3, deploy, undo or restore
 	Undoes []string  `json:"undoes,omitempty"` // IDs of the changes that it undoes
 	Rows   int       `json:"rows"`             // number of rows
 	Cells  []Cell    `json:"cells"`            // if there are many rows, only of the first ones
+
+	// A list without a filter by table or ID has one entry for a deploy, with the ID and the cells of its switch.
+	Result string   `json:"result,omitempty"` // of a deploy, such as DeployTakenBack
+	Steps  []string `json:"steps,omitempty"`  // IDs of its other changes
 }
 
 // Cell is a change of one column in one row. If a row was added or deleted, its key column changed.

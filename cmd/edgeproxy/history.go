@@ -31,7 +31,8 @@ func newHistory(c *cli) *cobra.Command {
 		Short:      "Show the changes that operators made",
 		Long: `Shows the changes that operators made on all POPs, newest first: the time, the
 author, and the old and new values. Backends that register themselves are not
-included. With CHANGE, it shows only that change, in full.
+included. A deploy is one entry, with its result. With CHANGE, the command shows
+only that change, in full.
 
 If the author is the name of an API token, it is verified. An author of the form
 user@machine is not verified. Programs that write to routing.db directly, such
@@ -176,8 +177,14 @@ func (c *cli) printChanges(all []api.Change, whole bool) error {
 		if len(change.Undoes) > 0 {
 			head += " of " + strings.Join(change.Undoes, " ")
 		}
+		if change.Result != "" {
+			head += ": " + change.Result
+		}
 		lines = append(lines, head)
 		lines = append(lines, describeCells(change.Cells, change.Rows, whole, change.Via != history.ViaSQL)...)
+		if len(change.Steps) > 0 {
+			lines = append(lines, "  its other changes: "+strings.Join(change.Steps, ", "))
+		}
 	}
 	return c.printData(lines)
 }

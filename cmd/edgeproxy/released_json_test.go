@@ -11,6 +11,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/api/runtoken"
+	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/deploy"
 	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/lab"
 	"github.com/edgeproxy/edgeproxy/cmd/edgeproxy/internal/probe"
 	"github.com/edgeproxy/edgeproxy/mesh/feed"
@@ -50,6 +51,12 @@ var exchanges = []exchange{
 		Services []api.Service `json:"services"`
 	}{}},
 	{"GET /api/v1/services/{app}", "/api/v1/services/web", "", nil, api.Service{}},
+	{"GET /api/v1/apps/{app}/release", "/api/v1/apps/web/release", "", nil, api.Release{}},
+	{"PUT /api/v1/apps/{app}/release", "", "", api.Switch{}, api.Release{}},
+	{"GET /api/v1/apps/{app}/release/backend", "/api/v1/apps/web/release/backend?id=a", "", nil, api.Connections{}},
+	{"GET /api/v1/apps/{app}/release/requests", "/api/v1/apps/web/release/requests", "", nil, api.Requests{}},
+	{"POST /api/v1/apps/{app}/release/copies", "", "", api.Copies{}, api.Copies{}},
+	{route: "DELETE /api/v1/apps/{app}/release/copies"},
 	{"POST /api/v1/cache/purge", "/api/v1/cache/purge", `{"app":"web"}`, api.Purge{}, api.Purged{}},
 	{"POST /api/v1/confirm", "/api/v1/confirm", `{}`, api.Confirm{}, api.Confirmed{}},
 	{"GET /api/v1/explain", "/api/v1/explain?client=192.0.2.1&app=web", "", nil, route.Explanation{}},
@@ -201,6 +208,7 @@ var printed = map[string]struct {
 	"edgeproxy client forget":              {"-", []string{}},
 	"edgeproxy history":                    {"", []api.Change{}},
 	"edgeproxy apply":                      {"-", api.Applied{}},
+	"edgeproxy deploy":                     {"-", deploy.Result{}},
 	"edgeproxy undo":                       {"-", api.Undone{}},
 	"edgeproxy cert list":                  {"", []api.CertificateState{}},
 	"edgeproxy cert renew":                 {"-", []api.CertificateState{}},

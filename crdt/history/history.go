@@ -19,6 +19,7 @@ const (
 	ViaAPI     = "api"
 	ViaCLI     = "cli"
 	ViaSQL     = "sqlite3" // any program that writes to the database file
+	ViaDeploy  = "deploy"
 	ViaUndo    = "undo"
 	ViaRestore = "restore"
 	ViaPOP     = "pop" // the POP itself, for example on behalf of agents; not recorded

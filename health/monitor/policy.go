@@ -127,9 +127,24 @@ func (m *Monitor) Inherit(passing []string, now time.Time) {
 // CheckNow makes one check of a backend from this POP. The result is no verdict. It returns nil if the backend
 // passes, has no check, or can only be reached by another POP.
 func (m *Monitor) CheckNow(ctx context.Context, b *mesh.Backend) error {
-	m.mu.Lock()
-	target := Target(m.router.Snapshot(), b, m.checkOfLocked(b))
-	m.mu.Unlock()
+	return m.checkNow(ctx, b, m.checkOf(b))
+}
+
+// CheckOrConnect is like CheckNow, but a backend without a check must accept a connection.
+func (m *Monitor) CheckOrConnect(ctx context.Context, b *mesh.Backend) error {
+	return m.checkNow(ctx, b, m.checkOrProbe(b))
+}
+
+// checkOrProbe returns the check of a backend, or one that only connects if it has none.
+func (m *Monitor) checkOrProbe(b *mesh.Backend) mesh.Check {
+	if check := m.checkOf(b); check.Kind != mesh.CheckOff {
+		return check
+	}
+	return probeCheck
+}
+
+func (m *Monitor) checkNow(ctx context.Context, b *mesh.Backend, check mesh.Check) error {
+	target := Target(m.router.Snapshot(), b, check)
 	if target.Check.Kind == mesh.CheckOff || b.Through != "" {
 		return nil
 	}
@@ -141,13 +156,7 @@ func (m *Monitor) CheckNow(ctx context.Context, b *mesh.Backend) error {
 
 // Passes reports whether a backend passes one check from this POP. Without a check, it must accept a connection.
 func (m *Monitor) Passes(ctx context.Context, b *mesh.Backend) bool {
-	m.mu.Lock()
-	check := m.checkOfLocked(b)
-	m.mu.Unlock()
-	if check.Kind == mesh.CheckOff {
-		check = probeCheck
-	}
-	return m.checkOnce(ctx, Target(m.router.Snapshot(), b, check)) == nil
+	return m.checkOnce(ctx, Target(m.router.Snapshot(), b, m.checkOrProbe(b))) == nil
 }
 
 // Fall returns how many calls of Passes in a row must fail before this POP gives up the address of a backend. It

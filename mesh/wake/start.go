@@ -42,7 +42,7 @@ func (c *covers) toStart(app App, now time.Time) map[string]bool {
 			}
 		}
 		for _, b := range app.Backends {
-			if uncovered > 0 && isAsleep(b) && d.Allows(b.Backend) {
+			if uncovered > 0 && b.SleepState() == mesh.Asleep && d.mayWake(b.Backend) {
 				wanted[b.ID] = true
 				uncovered -= c.cover(app, b, now)
 			}

@@ -30,6 +30,13 @@ func (d Demand) Allows(b *mesh.Backend) bool {
 	return d.App == b.App && allowsRegion && allowsID
 }
 
+// mayWake reports whether the backend sleeps, and should start for the clients. A drained one starts only by name,
+// because a deploy checks it before it ends the drain.
+func (d Demand) mayWake(b *mesh.Backend) bool {
+	isNamed := d.Backend == b.ID && b.Sleeps() && b.IsEnabled()
+	return d.Allows(b) && (b.MayWake() || isNamed)
+}
+
 // Text returns the demand without its app, for a note in a report.
 func (d Demand) Text() string { return fmt.Sprintf("%d %s %s", d.Clients, d.Region, d.Backend) }
 

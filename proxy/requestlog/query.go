@@ -31,6 +31,7 @@ type Query struct {
 	By     string     // "": a list of requests
 
 	id, app, host, path, backend string
+	ownApp                       string // like app, but without the requests that its routes send to other apps
 	now, since, until, around    time.Time
 	status                       [2]int // lowest and highest
 	client                       netip.Prefix
@@ -48,6 +49,7 @@ var (
 // parameters has a parser for each URL parameter. Its error names the valid values.
 var parameters = map[string]func(q *Query, text string) error{
 	"app":     func(q *Query, text string) error { q.app = text[:min(len(text), maxName)]; return nil },
+	"own_app": func(q *Query, text string) error { q.ownApp = text[:min(len(text), maxName)]; return nil },
 	"backend": func(q *Query, text string) error { q.backend = text[:min(len(text), maxName)]; return nil },
 	"host":    func(q *Query, text string) error { q.host = Escape(text); return nil },
 	"pop":     func(q *Query, text string) error { q.POP = text; return nil },
@@ -184,7 +186,7 @@ func (q *Query) matches(r *Request) bool {
 	return strings.HasPrefix(r.ID, q.id) && (r.Failed || !q.failed) && r.Took >= q.slower &&
 		q.status[0] <= r.Status && r.Status <= q.status[1] &&
 		!r.end().Before(q.since) && (q.until.IsZero() || !r.Time.After(q.until)) &&
-		(q.app == "" || q.app == r.App || q.app == r.Site) && q.matchesPath(r.Path) &&
+		(q.app == "" || q.app == r.App || q.app == r.Site) && (q.ownApp == "" || q.ownApp == r.App) && q.matchesPath(r.Path) &&
 		(q.host == "" || isHost(r.Host, q.host)) && (!q.client.IsValid() || q.client.Contains(r.Client)) &&
 		(q.backend == "" || r.hasTried(q.backend))
 }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -43,7 +45,7 @@ func ListChanges(ctx context.Context, store *sqlite.Store, q api.ChangeQuery, no
 	} else if q.Limit == 0 {
 		query.Limit = defaultChanges
 	}
-	found, err := store.Changes(ctx, query)
+	found, err := listedChanges(ctx, store, query)
 	if err != nil {
 		return nil, apiError(err)
 	}
@@ -51,10 +53,28 @@ func ListChanges(ctx context.Context, store *sqlite.Store, q api.ChangeQuery, no
 	for i, c := range found {
 		all[i] = api.Change{
 			Change: c.ID, At: time.UnixMilli(c.At).UTC(), POP: c.POP(), By: c.Author.Name, Via: c.Author.Via, Undoes: strings.Fields(c.Author.Undoes),
-			Rows: len(c.Rows), Cells: cellsOf(c.Rows, cells),
+			Rows: len(c.Rows), Cells: cellsOf(c.Rows, cells), Result: c.result, Steps: c.steps,
 		}
 	}
 	return all, nil
+}
+
+// listedChanges returns the changes that a query selects. If it selects by time alone, each deploy is one entry.
+func listedChanges(ctx context.Context, store *sqlite.Store, query sqlite.ChangeQuery) (all []*listedChange, err error) {
+	found, err := store.Changes(ctx, query)
+	isFiltered := query.ID != "" || query.Table != "" || query.Key != ""
+	hasDeploy := slices.ContainsFunc(found, func(c history.Change) bool { return stepOf(c) != noStep })
+	if err != nil || isFiltered || !hasDeploy {
+		for _, c := range found {
+			all = append(all, &listedChange{Change: c})
+		}
+		return all, err
+	}
+	limit := query.Limit
+	query.Limit = (min(limit, math.MaxInt32) + 1) * maxSteps
+	found, err = store.Changes(ctx, query)
+	all = foldDeploys(found)
+	return all[:min(len(all), limit)], err
 }
 
 // UndoChanges reverts changes, or only returns what that would change if u.Write is false. When it returns, the

@@ -85,7 +85,8 @@ func (a *Admin) preview(plan *meshfile.Plan, before *mesh.Snapshot, j *judge) (a
 	if change.After, err = plan.Snapshot(before); err != nil {
 		return applied, err
 	}
-	if applied.Notes = keepReleases(plan, change, pop); applied.Notes != nil {
+	applied.Notes = slices.Concat(keepReleases(plan, change, pop), keepDeployed(plan, change))
+	if len(applied.Notes) > 0 {
 		if change.After, err = plan.Snapshot(before); err != nil {
 			return applied, err
 		}

@@ -135,9 +135,11 @@ func writeForbidden(w http.ResponseWriter, t api.Token, routeRole string) {
 
 // hasRole reports whether the token has a role, or one that includes it.
 func hasRole(t api.Token, role string) bool {
-	includesIt := t.Role == api.RoleAdmin || t.Role == api.RoleRequests && role == api.RoleRead
-	return t.Role == role || includesIt
+	return t.Role == role || t.Role == api.RoleAdmin || includedRoles[t.Role] == role
 }
+
+// includedRoles has the role that each of these roles includes.
+var includedRoles = map[string]string{api.RoleRequests: api.RoleRead, api.RoleDeploy: api.RolePurge}
 
 // anonymous is the Token of a request without one, at a POP without api_token.
 var anonymous = api.Token{Role: api.RoleRead}
@@ -231,6 +233,9 @@ func (s *Server) addToken(w http.ResponseWriter, r *http.Request) {
 		t.Created, t.Revoked = time.Time{}, time.Time{} // cannot be set by a request
 		t.Role = cmp.Or(t.Role, api.RoleRead)
 		t.Secret = secretPrefix + strings.ToLower(rand.Text())
+		err = s.running.checkRoleIsKnown(t.Role)
+	}
+	if err == nil {
 		err = s.running.Parts.Tokens.AddToken(r.Context(), t, hashToken(t.Secret))
 	}
 	if err == nil {

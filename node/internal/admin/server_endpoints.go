@@ -58,6 +58,13 @@ func (s *Server) endpointsWithoutDryRun() []endpoint {
 		{"POST /api/v1/services/{app}/accept", api.RoleAdmin, s.accept},
 		{"POST /api/v1/cache/purge", api.RolePurge, s.purge},
 
+		{"GET /api/v1/apps/{app}/release", api.RoleDeploy, s.ofOwnApp(s.getRelease)},
+		{"PUT /api/v1/apps/{app}/release", api.RoleDeploy, s.ofOwnApp(withBody(s, http.StatusOK, s.switchRelease))},
+		{"GET /api/v1/apps/{app}/release/backend", api.RoleDeploy, s.ofOwnApp(s.releaseBackend)},
+		{"GET /api/v1/apps/{app}/release/requests", api.RoleDeploy, s.ofOwnApp(s.releaseRequests)},
+		{"POST /api/v1/apps/{app}/release/copies", api.RoleAdmin, withBody(s, http.StatusCreated, s.addCopies)}, // names an address
+		{"DELETE /api/v1/apps/{app}/release/copies", api.RoleAdmin, s.removeCopies},
+
 		{"GET /api/v1/explain", api.RoleRead, s.explain},
 		{"GET /api/v1/status", api.RoleRead, s.status},
 		{"GET /api/v1/warnings", api.RoleRead, s.pastWarnings},

@@ -72,7 +72,8 @@ func (s *Server) deleteApp(w http.ResponseWriter, r *http.Request) {
 func (s *Server) purge(w http.ResponseWriter, r *http.Request) {
 	p, err := decode[api.Purge](http.MaxBytesReader(w, r.Body, maxBody))
 	t, _ := r.Context().Value(tokenKey{}).(api.Token)
-	if err == nil && t.Role == api.RolePurge && t.App != "" && t.App != p.App {
+	isForOneApp := t.Role == api.RoleDeploy || t.Role == api.RolePurge && t.App != ""
+	if err == nil && isForOneApp && t.App != p.App {
 		err = forbiddenError(fmt.Sprintf("this token is for purges of the app %s, not of %.80q", t.App, p.App))
 	}
 	var result api.Purged

@@ -61,8 +61,10 @@ func viewToken(t mesh.Token) api.Token {
 // AddToken stores a token with the hash of its secret. The name of a token that was revoked or has ended can be used again.
 func (a *Tokens) AddToken(ctx context.Context, t api.Token, hash string) error {
 	switch {
-	case t.App != "" && t.Role != api.RoleAgent && t.Role != api.RolePurge:
-		return &mesh.FieldError{Field: "app", Message: "is only for tokens with the role agent or purge"}
+	case t.App != "" && !slices.Contains([]string{api.RoleAgent, api.RolePurge, api.RoleDeploy}, t.Role):
+		return &mesh.FieldError{Field: "app", Message: "is only for tokens with the role agent, purge or deploy"}
+	case t.App == "" && t.Role == api.RoleDeploy:
+		return &mesh.FieldError{Field: "app", Message: "is missing: a token with the role deploy is for one app"}
 	case t.Name == "." || t.Name == "..":
 		return &mesh.FieldError{Field: "name", Message: `cannot be "." or "..", because it is used in URL paths of the API`}
 	case !t.Until.IsZero():

@@ -8,6 +8,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/schema"
 )
 
 // This file changes the rows of one backend, which are spread over several tables. Its
@@ -67,6 +68,50 @@ func PutBackend(tx *sqlite.Tx, id string, columns, options map[string]any) error
 		return err
 	}
 	return tx.Put(sqlite.BackendOptions, id, options)
+}
+
+// CopyBackend adds a backend with all columns and options of another one. It returns api.ErrExists if the new ID is in use.
+func CopyBackend(tx *sqlite.Tx, from, to string) error {
+	_, exists, err := tx.Get(sqlite.Backends, to)
+	if err != nil {
+		return err
+	}
+	if exists {
+		return api.Exists("backend", to)
+	}
+	if err := DeleteBackend(tx, to); err != nil { // what an earlier backend of that ID has left behind
+		return err
+	}
+	for _, t := range []sqlite.Table{sqlite.Backends, sqlite.BackendOptions, sqlite.BackendPops} {
+		if err := copyRow(tx, t, from, to); err != nil {
+			return err
+		}
+	}
+	ids, err := tx.Keys(sqlite.Options, schema.OptionID(sqlite.Backends.Name, from, ""))
+	if err != nil {
+		return err
+	}
+	for _, id := range ids {
+		if _, of, option := schema.CutOptionID(id); of == from {
+			if err := copyRow(tx, sqlite.Options, id, schema.OptionID(sqlite.Backends.Name, to, option)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// copyRow copies a row, if it exists.
+func copyRow(tx *sqlite.Tx, t sqlite.Table, from, to string) error {
+	row, found, err := tx.Get(t, from)
+	if err != nil || !found {
+		return err
+	}
+	columns := map[string]any{}
+	for i, name := range t.Columns[1:] {
+		columns[name] = row[i+1]
+	}
+	return tx.Put(t, to, columns)
 }
 
 // MakeRoom deletes what would spoil a new static backend. A registration would make it expire. Over a row with

@@ -30,7 +30,8 @@ type Config struct {
 type Plan struct {
 	rows     Rows // that it was made from
 	changes  []change
-	Unlisted int // entries that only Config.Prune would remove
+	drained  map[string]bool // the backends whose entries have "draining: true"
+	Unlisted int             // entries that only Config.Prune would remove
 
 	opened, closed []string                                 // the apps that the section default_apps adds to the default listener, and takes off
 	keepMarks      func(defaultapps.Tx, func() error) error // runs the writes, and marks the other apps
@@ -49,7 +50,9 @@ type change struct {
 
 // operatorKeys are set by "backend drain", "backend disable" and --maintenance. They stay as they are if an entry lacks
 // them, so that a file that is applied during a deploy does not send clients to a stopped server.
-var operatorKeys = []string{"healthy", "draining", "maintenance", "maintenance_except"}
+var operatorKeys = []string{"healthy", drainingKey, "maintenance", "maintenance_except"}
+
+const drainingKey = "draining"
 
 // Plan compares the file with the database. It returns a *mesh.FieldError with all mistakes of the file.
 func (f *File) Plan(db Rows, cfg Config) (*Plan, error) {
@@ -58,7 +61,7 @@ func (f *File) Plan(db Rows, cfg Config) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	p, byApp := &Plan{rows: db, Warnings: slices.Clone(f.warnings)}, servicesOf(current[serviceSection])
+	p, byApp := &Plan{rows: db, drained: map[string]bool{}, Warnings: slices.Clone(f.warnings)}, servicesOf(current[serviceSection])
 	before := sortedByApp(byApp)
 	f.deriveRouted(current[serviceSection], cfg.Prune)
 	p.compare(f, serviceSection, current, nil, cfg.Prune)
@@ -103,6 +106,9 @@ func (p *Plan) compare(f *File, s *section, current state, byApp map[string]mesh
 			f.addMistakeAt(wanted.position, "%s: an agent has registered a backend of this name; choose another name", s.label(wanted))
 		default:
 			listed[wanted.name] = wanted
+			if s == backendSection && wanted.values[drainingKey] == on {
+				p.drained[wanted.name] = true
+			}
 			s.fill(wanted, old, byApp)
 			p.add(change{section: s, old: old, wanted: wanted})
 		}
@@ -171,6 +177,24 @@ func (p *Plan) KeepBackends(apps map[string]bool) {
 		app, _ := c.old.values["app"].(string)
 		return c.section == backendSection && c.wanted == nil && apps[app]
 	})
+}
+
+// Drains reports whether the file itself sets a backend to be drained.
+func (p *Plan) Drains(id string) bool { return p.drained[id] }
+
+// KeepServing takes back the removal or the drain of some backends.
+func (p *Plan) KeepServing(ids []string) {
+	var kept []change
+	for _, c := range p.changes {
+		if c.section == backendSection && slices.Contains(ids, c.old.name) {
+			c.keys = slices.DeleteFunc(c.keys, func(s *setting) bool { return s.Key() == drainingKey })
+			if len(c.keys) == 0 { // as in a removal
+				continue
+			}
+		}
+		kept = append(kept, c)
+	}
+	p.changes = kept
 }
 
 // Differences returns the changes, in the order of the file. The removals of a section come last.

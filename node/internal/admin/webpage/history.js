@@ -18,7 +18,8 @@ function describeRow (cells) {
 function describeChange (change) {
   const rows = [...Map.groupBy(change.cells || [], c => JSON.stringify([c.table, c.key])).values()].slice(0, rowsOfChange)
   const more = change.rows - rows.length
-  return (change.undoes ? `undo of ${change.undoes.join(' ')}: ` : '') + rows.map(describeRow).join('; ') + (more > 0 ? `; and ${plural(more, 'more row')}` : '')
+  const label = change.result ? `deploy, ${change.result}: ` : change.undoes ? `undo of ${change.undoes.join(' ')}: ` : ''
+  return label + rows.map(describeRow).join('; ') + (more > 0 ? `; and ${plural(more, 'more row')}` : '')
 }
 
 async function refreshHistory () {

@@ -22,6 +22,8 @@ const checkTimeout = questions.Timeout - 300*time.Millisecond
 type Health interface {
 	// CheckNow makes one check from this POP. It returns nil if the backend passes.
 	CheckNow(ctx context.Context, b *mesh.Backend) error
+	// CheckOrConnect is like CheckNow, but a backend without a check must accept a connection.
+	CheckOrConnect(ctx context.Context, b *mesh.Backend) error
 }
 
 // backendAtPOPs answers a query by POP.
@@ -80,12 +82,20 @@ func (c *Connections) backendHere(ctx context.Context, q api.ConnectionQuery) ap
 	queuedInOlder := c.router.Waitlist().Older()[all[0].App]
 	at := api.BackendAtPOP{POP: c.self, Connections: queuedInOlder + c.countOwn(snap, q.Backend)}
 	for i, b := range all {
-		if state := c.stateOf(snap, b); i == 0 || mesh.IsBetterState(state, at.State) {
+		state := c.stateOf(snap, b)
+		if q.AsReleased && b.Draining {
+			state = c.stateWithoutDrain(snap, b)
+		}
+		if i == 0 || mesh.IsBetterState(state, at.State) {
 			at.State = state
 		}
 	}
 	if q.Check {
-		if err := c.checkAny(ctx, mesh.BackendsNamed(snap, q.Backend)); err != nil {
+		check := c.health.CheckNow
+		if q.AsReleased {
+			check = c.health.CheckOrConnect
+		}
+		if err := checkAny(ctx, mesh.BackendsNamed(snap, q.Backend), check); err != nil {
 			at.CheckError = err.Error()
 		}
 	}
@@ -98,6 +108,17 @@ func (c *Connections) stateOf(snap *mesh.Snapshot, b *mesh.Backend) string {
 	}
 	_, _, why := c.router.Load(b, time.Now())
 	return cmp.Or(string(why), mesh.BackendUp)
+}
+
+// stateWithoutDrain returns the state that a drained backend will have when its drain ends.
+func (c *Connections) stateWithoutDrain(snap *mesh.Snapshot, b *mesh.Backend) string {
+	undrained := new(*b)
+	undrained.Draining = false
+	state := c.stateOf(snap, undrained)
+	if state == string(route.Unchecked) { // the router follows only the verdicts of backends that serve
+		return mesh.BackendUp
+	}
+	return state
 }
 
 // countOwn returns this POP's connections to a backend and its replicas. It reads the slots, because the snapshot
@@ -125,13 +146,16 @@ func selects(snap *mesh.Snapshot, wanted, id string) bool {
 	return id == wanted || !exists || b.Row == wanted
 }
 
+// checkFunc is a method of Health.
+type checkFunc func(context.Context, *mesh.Backend) error
+
 // checkAny checks backends at the same time. It returns nil as soon as one passes, and otherwise the last failure.
-func (c *Connections) checkAny(ctx context.Context, backends []*mesh.Backend) (err error) {
+func checkAny(ctx context.Context, backends []*mesh.Backend, check checkFunc) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	results := make(chan error, len(backends))
 	for _, b := range backends {
-		go func() { results <- c.check(ctx, b) }()
+		go func() { results <- checkAwake(ctx, b, check) }()
 	}
 	for range backends {
 		if err = <-results; err == nil {
@@ -141,8 +165,8 @@ func (c *Connections) checkAny(ctx context.Context, backends []*mesh.Backend) (e
 	return err
 }
 
-// check checks a backend, unless its agent does that during the next start.
-func (c *Connections) check(ctx context.Context, b *mesh.Backend) error {
+// checkAwake checks a backend, unless its agent does that during the next start.
+func checkAwake(ctx context.Context, b *mesh.Backend, check checkFunc) error {
 	switch {
 	case b.Sleeps():
 		return nil
@@ -151,5 +175,5 @@ func (c *Connections) check(ctx context.Context, b *mesh.Backend) error {
 	case b.StartFailure() != "":
 		return errors.New(b.StartFailure())
 	}
-	return c.health.CheckNow(ctx, b)
+	return check(ctx, b)
 }

@@ -128,3 +128,8 @@ func removedOnPurpose(snap *mesh.Snapshot, app string, cause []history.Change) b
 	bySQL := cause[0].Author.Via == history.ViaSQL
 	return !bySQL || otherApps && len(snap.Problems) == 0
 }
+
+// areDeploys reports whether deploys have made all these changes. A deploy may choose fewer backends than it drains.
+func areDeploys(changes []history.Change) bool {
+	return !slices.ContainsFunc(changes, func(c history.Change) bool { return c.Author.Via != history.ViaDeploy })
+}

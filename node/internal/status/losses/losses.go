@@ -92,7 +92,9 @@ func (m *Monitor) Check(ctx context.Context) (again bool) {
 		if retired || slices.ContainsFunc(warnings[:misdirected], sentThere) || m.router.Primary(loss.App) != "" { // its clients needed none of the lost backends
 			continue
 		}
-		if cause := m.explain(loss, suspects[loss.App], recent); cause != nil && !removedOnPurpose(snap, loss.App, cause) {
+		cause := m.explain(loss, suspects[loss.App], recent)
+		isReplaced := loss.Left > 0 && areDeploys(cause)
+		if cause != nil && !isReplaced && !removedOnPurpose(snap, loss.App, cause) {
 			text := fmt.Sprintf("%s: a change took %d of %d backends out of service", cmp.Or(loss.App, "(no app)"), loss.Before-loss.Left, loss.Before)
 			warnings = append(warnings, api.AppWarning{App: loss.App, Lost: loss.Before - loss.Left, Warning: newWarning(text, loss.Since, cause)})
 		}

@@ -1,0 +1,157 @@
+package deploy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/internal/loops"
+)
+
+// This file is step 4: it looks for faults of the new release, and returns to the old one.
+
+const (
+	baselineTime = 10 * time.Minute // before a switch; the later requests are compared with those of this time
+	recheckPause = time.Second      // between the two checks at the end of a watch
+)
+
+// watch judges a switch until that is as old as r.Watch, and at least once. fault is the reason if the switch was
+// taken back, also by another run or an operator. After an error, it is unknown which release should serve.
+func (r *run) watch(ctx context.Context, last api.LastSwitch) (fault, err error) {
+	if r.Watch == 0 {
+		return nil, nil
+	}
+	released := r.latest.Serving
+	reason, err := r.findFault(ctx, time.Duration(last.Age)*time.Millisecond, released)
+	if err != nil {
+		return nil, err
+	}
+	if err := r.retry(ctx, func() error { return r.read(ctx) }); err != nil {
+		return nil, err
+	}
+	serving := ids(r.latest.Serving)
+	releasedServes, replacedServes := overlaps(serving, ids(released)), overlaps(serving, last.Replaced)
+	switch {
+	case replacedServes && !releasedServes:
+		return fmt.Errorf("another command has taken the release back, and now %s serves", list(serving)), nil
+	case replacedServes:
+		return nil, fmt.Errorf("%w: %s now serves", errInterfered, list(serving))
+	case reason == "":
+		return nil, nil
+	case last.Change != "" && (r.latest.Switch == nil || r.latest.Switch.Change != last.Change):
+		return nil, fmt.Errorf("%s; the release is not taken back, because %w", reason, errInterfered)
+	}
+	if err := r.takeBack(ctx, last.Replaced); err != nil {
+		return nil, fmt.Errorf("%s; %w", reason, err)
+	}
+	return errors.New(reason), nil
+}
+
+// findFault returns why the release is bad, or "". age is that of the switch.
+func (r *run) findFault(ctx context.Context, age time.Duration, released []api.ReleaseBackend) (reason string, err error) {
+	switched := time.Now().Add(-age)
+	before, err := r.baseline(ctx, switched) // at once, because a busy POP soon forgets these requests
+	if err != nil {
+		return "", err
+	}
+	r.warnOfBlindPOPs(before)
+	for {
+		isLastLook := time.Since(switched) >= r.Watch
+		after, err := r.requests(ctx, func() (since, until time.Duration) { return min(time.Since(switched), r.Watch), 0 })
+		if hasNewPOP := len(without(before.Silent, after.Silent)) > 0; err == nil && hasNewPOP {
+			before, err = r.baseline(ctx, switched) // or the old faults of that POP would count as new
+		}
+		if err != nil {
+			return "", err
+		}
+		if reason := regression(before, after); reason != "" {
+			return reason, nil
+		}
+		if isLastLook {
+			r.progress.say(describeFailures("requests", total(before), total(after)))
+			return r.failingCheck(ctx, released)
+		}
+		left := r.Watch - time.Since(switched)
+		r.progress.update("watch", fmt.Sprintf("watching for %s more: %d of %d requests failed", left.Round(time.Second), total(after).Errors, total(after).Count))
+		if !loops.Sleep(ctx, min(pollInterval, left)) {
+			return "", ctx.Err()
+		}
+	}
+}
+
+// baseline returns the sums of the requests before a switch.
+func (r *run) baseline(ctx context.Context, switched time.Time) (api.Requests, error) {
+	return r.requests(ctx, func() (since, until time.Duration) { return time.Since(switched) + baselineTime, time.Since(switched) })
+}
+
+// requests returns the sums of the app's requests in a period, which is computed anew for each attempt.
+func (r *run) requests(ctx context.Context, period func() (since, until time.Duration)) (sums api.Requests, err error) {
+	err = r.retry(ctx, func() (err error) {
+		since, until := period()
+		sums, err = r.pop.ReleaseRequests(ctx, r.App, since, until)
+		return err
+	})
+	return sums, err
+}
+
+func (r *run) warnOfBlindPOPs(sums api.Requests) {
+	for _, at := range sums.POPs {
+		if at.Off {
+			r.progress.say(fmt.Sprintf("warning: POP %s keeps no requests (keep_requests_secs), so failures there cannot take the release back", at.POP))
+		}
+	}
+}
+
+// failingCheck returns why a backend fails two checks in a row, or "". That finds a crash at a site without visitors.
+func (r *run) failingCheck(ctx context.Context, suspects []api.ReleaseBackend) (reason string, err error) {
+	checkError := func(at api.BackendAtPOP) string { return at.CheckError }
+	for isSecond := false; ; isSecond = true {
+		var views []view
+		err := r.retry(ctx, func() (err error) {
+			views, err = r.look(ctx, suspects, true)
+			return err
+		})
+		if err != nil {
+			return "", err
+		}
+		if len(views) == 0 && !isSecond {
+			return "the agents of the new backends have removed them", nil
+		}
+		failing := where(views, func(v view) bool { return v.first(checkError) != "" })
+		if len(failing) == 0 {
+			return "", nil
+		}
+		if isSecond {
+			return "a new backend fails its check: " + failing[0].first(checkError), nil
+		}
+		suspects = nil
+		for _, v := range failing {
+			suspects = append(suspects, v.ReleaseBackend)
+		}
+		if !loops.Sleep(ctx, recheckPause) {
+			return "", ctx.Err()
+		}
+	}
+}
+
+// takeBack returns to the backends that a switch has replaced, if one of them still works.
+func (r *run) takeBack(ctx context.Context, replaced []string) error {
+	old := where(living(r.latest.Idle), func(b api.ReleaseBackend) bool { return !b.Disabled && slices.Contains(replaced, b.ID) })
+	views, err := r.look(ctx, old, true)
+	if err != nil {
+		return fmt.Errorf("cannot take the release back: %w", err)
+	}
+	if !slices.ContainsFunc(views, view.works) {
+		return errors.New("the release stays, because no replaced backend passes its check")
+	}
+	release, err := r.pop.SwitchRelease(ctx, r.App, api.Switch{From: ids(r.latest.Serving), To: ids(old), Back: true})
+	if err != nil {
+		return fmt.Errorf("cannot take the release back: %w", err)
+	}
+	r.latest = release
+	r.progress.say("the release is bad: switched back to " + list(ids(old)))
+	return nil
+}
