@@ -3,6 +3,7 @@ package api
 import (
 	"context"
 	"net/http"
+	"net/url"
 	"time"
 )
 
@@ -22,6 +23,22 @@ type CertificateState struct {
 	Problem   string    `json:"problem,omitempty"`   // of the file, or of the last order
 	Step      string    `json:"step,omitempty"`      // what the order does now; empty: none runs or is due
 	NextOrder time.Time `json:"next_order,omitzero"` // zero for files, and while there is a Step
+
+	Domain  bool          `json:"domain,omitempty"`  // it is a custom domain, whose Problem is worded for its owner
+	Domains *DomainCounts `json:"domains,omitempty"` // only in the entry with the name *, which stands for all custom domains
+}
+
+// DomainCounts has the numbers of custom domains in the mesh.
+type DomainCounts struct {
+	Total   int `json:"total"`
+	Waiting int `json:"waiting"` // for their first order
+	Failing int `json:"failing"` // their last order has failed, or the app refuses them
+}
+
+// CertificateQuery selects the certificates of one name.
+type CertificateQuery struct {
+	Name string // a host name, a custom domain or an app
+	Ask  bool   // if the name has no certificate and no order, ask the app whether it allows that custom domain
 }
 
 // Renewal asks for new orders.
@@ -36,9 +53,19 @@ type Revocation struct {
 	Compromised bool   `json:"compromised,omitempty"` // tell the authority that the private keys were stolen
 }
 
-// Certificates returns the certificate files of this POP and the ordered certificates that services need.
+// Certificates returns the certificate files of this POP and the ordered certificates that services need. Of the
+// custom domains it returns the number, and up to 100 that fail.
 func (c *Client) Certificates(ctx context.Context) ([]CertificateState, error) {
 	return call[[]CertificateState](ctx, c, http.MethodGet, "/api/v1/certificates", nil, nil)
+}
+
+// CertificatesFor returns the certificates of one name, or why a custom domain has none. It can return ErrNotFound.
+func (c *Client) CertificatesFor(ctx context.Context, q CertificateQuery) ([]CertificateState, error) {
+	query := url.Values{"name": {q.Name}}
+	if q.Ask {
+		query.Set("ask", "true")
+	}
+	return call[[]CertificateState](ctx, c, http.MethodGet, "/api/v1/certificates", query, nil)
 }
 
 // RenewCertificates starts orders and returns their certificates. It does not wait for the results.

@@ -1,7 +1,6 @@
 package mesh
 
 import (
-	"cmp"
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
@@ -139,60 +138,4 @@ func ParseCertKey(row []any) (k CertKey, sealed string, err error) {
 		errs.add("id", "%q is not a key fingerprint and the name of a POP, separated by a space", clip(keyOf(row)))
 	}
 	return k, sealed, errs.err()
-}
-
-// addCertificates adds the rows of service_certs, certs, cert_orders and cert_keys. The services must have been
-// added before. Invalid rows are added to Problems.
-func (s *Snapshot) addCertificates(rows Rows) {
-	extend(s, serviceCerts, rows.ServiceCerts, s.findService)
-	for i, row := range rows.Certs {
-		c, err := ParseCert(row)
-		s.addProblems("certs", rowName(row, i), len(c.Names) > 0, err)
-		if len(c.Names) == 0 {
-			continue
-		}
-		s.Certs = append(s.Certs, c)
-		s.addChallengeRecords(c)
-	}
-	slices.SortFunc(s.Certs, func(a, b Cert) int { return cmp.Compare(a.ID, b.ID) })
-	extend(s, certOrders, rows.CertOrders, s.findOrders)
-	for i, row := range rows.CertKeys {
-		k, sealed, err := ParseCertKey(row)
-		if err != nil {
-			s.addProblem("cert_keys", rowName(row, i), err)
-			continue
-		}
-		if s.CertKeys == nil {
-			s.CertKeys = map[CertKey]string{}
-		}
-		s.CertKeys[k] = sealed
-	}
-}
-
-// challengeLabel is the first label of the name at which an authority looks up a dns-01 challenge.
-const challengeLabel = "_acme-challenge"
-
-// addChallengeRecords adds TXT records for the dns-01 challenges of c to the public zones. The one
-// for shop.example.com is _acme-challenge.shop.example.com.ZONE, to which a CNAME can point. If
-// example.com is itself a public zone, the authority asks for _acme-challenge.shop.ZONE. Which one
-// is not known here, so there is a record for every number of labels.
-func (s *Snapshot) addChallengeRecords(c Cert) {
-	for _, x := range c.Challenges {
-		if x.Type != "dns-01" {
-			continue
-		}
-		name := challengeLabel
-		for label := range strings.SplitSeq("."+strings.TrimPrefix(x.Name, "*."), ".") {
-			if label != "" {
-				name += "." + strings.ToLower(label)
-			}
-			if len(name) > maxDNSName {
-				break
-			}
-			r, err := ParseDNSRecord([]any{"acme " + x.Token + " " + name, name, "TXT", x.Proof})
-			if err == nil {
-				s.DNSRecords = append(s.DNSRecords, r)
-			}
-		}
-	}
 }

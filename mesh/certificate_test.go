@@ -53,8 +53,13 @@ func TestBadCertRows(t *testing.T) {
 	if s.Services[0].Cert != mesh.SourceACME {
 		t.Errorf("cert %q", s.Services[0].Cert)
 	}
-	if len(s.Certs) != 4 || len(s.CertKeys) != 1 { // the partly invalid rows are included
-		t.Errorf("%d certificates and %d keys, want 4 and 1", len(s.Certs), len(s.CertKeys))
+	if keys := slices.Collect(s.Certs.AllCopies()); s.Certs.Len() != 1 || len(keys) != 1 {
+		t.Errorf("%d certificates and the keys %v, want one of each", s.Certs.Len(), keys)
+	}
+	for _, partlyInvalid := range [][]any{row(3, "{"), row(5, int64(-1)), row(5, "x")} {
+		if mesh.NewSnapshot(mesh.POP{}, mesh.Rows{Certs: [][]any{partlyInvalid}}, nil).Certs.Get("a") == nil {
+			t.Errorf("the row %v is left out", partlyInvalid)
+		}
 	}
 	if len(s.Problems) != 2+6+3 {
 		t.Errorf("%d problems: %v", len(s.Problems), s.Problems)

@@ -3,7 +3,6 @@ package mesh
 import (
 	"encoding/json"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh/schema"
@@ -80,12 +79,4 @@ func jsonOrNull[T any](list []T) any {
 		return nil
 	}
 	return string(text)
-}
-
-// findOrders returns the orders of the certificate with this id.
-func (s *Snapshot) findOrders(id string) (*CertOrders, bool) {
-	if i := slices.IndexFunc(s.Certs, func(c Cert) bool { return c.ID == id }); i >= 0 {
-		return &s.Certs[i].Orders, true
-	}
-	return nil, false
 }

@@ -40,16 +40,21 @@ func newCert(c *cli) *cobra.Command {
 
 func (t *target) listCerts() *cobra.Command {
 	return &cobra.Command{
-		Use:   "list",
+		Use:   "list [NAME]",
 		Short: "List the certificates",
 		Long: `Lists the ACME certificates of the mesh and the certificate files of this POP,
 with the certificate authority, expiry date, next order and last error.
-Of more than three names it shows the first and a count; --json has all.`,
-		Example: `  edgeproxy cert list`,
-		Args:    checkArgs(),
-		RunE: func(cmd *cobra.Command, _ []string) error {
+Of more than three names it shows the first and a count; --json has all.
+
+Custom domains (--on-demand-tls) are counted, and listed only if they fail.
+NAME shows one host name, custom domain or app. If a custom domain has no
+certificate, the command tells why, and may ask the app whether it allows it.`,
+		Example: `  edgeproxy cert list
+  edgeproxy cert list shop.example.org`,
+		Args: optionalName,
+		RunE: func(cmd *cobra.Command, args []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
-				all, err := pop.Certificates(ctx)
+				all, err := certificatesOf(ctx, pop, api.CertificateQuery{Name: strings.Join(args, ""), Ask: true})
 				if err != nil {
 					return err
 				}
@@ -62,9 +67,26 @@ Of more than three names it shows the first and a count; --json has all.`,
 	}
 }
 
+func optionalName(cmd *cobra.Command, args []string) error {
+	return checkArgs()(cmd, args[min(1, len(args)):])
+}
+
+// certificatesOf returns the certificates of a query, or all if it has no name.
+func certificatesOf(ctx context.Context, pop *api.Client, q api.CertificateQuery) ([]api.CertificateState, error) {
+	if q.Name == "" {
+		return pop.Certificates(ctx)
+	}
+	return pop.CertificatesFor(ctx, q)
+}
+
 func (t *target) printCerts(all []api.CertificateState) error {
 	var rows [][]cell
+	var counts []string
 	for _, x := range all {
+		if n := x.Domains; n != nil {
+			counts = append(counts, fmt.Sprintf("custom domains of %s: %d, of which %d wait and %d fail", strings.Join(x.Apps, ", "), n.Total, n.Waiting, n.Failing))
+			continue
+		}
 		var end, next cell
 		if !x.NotAfter.IsZero() {
 			end.text = x.NotAfter.UTC().Format(time.DateOnly)
@@ -73,7 +95,7 @@ func (t *target) printCerts(all []api.CertificateState) error {
 			end = cell{"revoked", red}
 		}
 		problem := x.Problem
-		if problem != "" && len(x.Missing) > 0 {
+		if problem != "" && len(x.Missing) > 0 && !x.Domain {
 			problem = "does not cover " + shortNames(x.Missing, ", ") + ": " + problem
 		}
 		switch {
@@ -81,14 +103,21 @@ func (t *target) printCerts(all []api.CertificateState) error {
 			next.text, problem = "file", x.File+": "+problem
 		case x.File != "":
 			next.text = "file"
+		case x.Step != "" && x.Domain:
+			next, problem = cell{"now", yellow}, cmp.Or(problem, x.Step)
 		case x.Step != "":
 			next = cell{"now", yellow}
-		default:
+		case !x.NextOrder.IsZero():
 			next.text = human.Time(x.NextOrder)
 		}
 		rows = append(rows, []cell{{text: shortNames(x.Names, ",")}, {text: x.Issuer}, end, next, {problem, red}})
 	}
-	return t.cli.printResult(all, func() error { return t.cli.printUncut(certColumns, rows, t.cli.terminalWidth()) })
+	return t.cli.printResult(all, func() error {
+		if err := t.cli.printUncut(certColumns, rows, t.cli.terminalWidth()); err != nil {
+			return err
+		}
+		return t.cli.printData(counts)
+	})
 }
 
 var certColumns = []column{{name: "names"}, {name: "authority"}, {name: "ends"}, {name: "next order"}, {name: "error"}}
@@ -106,16 +135,15 @@ func (t *target) renewCerts() *cobra.Command {
 		Use:   "renew [NAME]",
 		Short: "Order a certificate now",
 		Long: `Orders the certificate of a host name or an app now. Without NAME it renews all
-ACME certificates. It shows the steps and fails if a name gets no certificate.
-Clients get the old certificate until the new certificate is ready.
+ACME certificates of services. A custom domain is renewed only by its name. The
+command shows the steps, and fails if a name gets no certificate. Clients get
+the old certificate until the new certificate is ready.
 
 If the last order has failed, it is tried again. Let's Encrypt gives five
 certificates a week for the same names.`,
 		Example: `  edgeproxy cert renew www.example.com
   edgeproxy cert renew`,
-		Args: func(cmd *cobra.Command, args []string) error {
-			return checkArgs()(cmd, args[min(1, len(args)):])
-		},
+		Args: optionalName,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return t.callPOP(cmd, func(ctx context.Context, pop *api.Client) error {
 				all, err := pop.RenewCertificates(ctx, api.Renewal{Name: strings.Join(args, "")})
@@ -147,7 +175,11 @@ func (t *target) followOrders(ctx context.Context, pop *api.Client, orders []api
 		if !loops.Sleep(ctx, orderPoll) {
 			return errors.New(`interrupted, but the certificate order continues: "edgeproxy cert list" shows its result`)
 		}
-		all, err := pop.Certificates(ctx)
+		var q api.CertificateQuery
+		if orders[0].Domain {
+			q.Name = orders[0].Names[0]
+		}
+		all, err := certificatesOf(ctx, pop, q)
 		if err != nil {
 			return err
 		}
@@ -171,7 +203,9 @@ func (t *target) printOrders(orders []api.CertificateState) error {
 		if len(names) > 0 && (x.Problem == "" || len(x.Missing) > 0) {
 			text += printable(fmt.Sprintf("%s: certificate from %s, valid until %s", strings.Join(names, ","), x.Issuer, human.Time(x.NotAfter))) + "\n"
 		}
-		if x.Problem != "" {
+		if x.Problem != "" && x.Domain {
+			errs = append(errs, fmt.Errorf("the certificate order for %s has failed: %s", x.Names[0], printable(x.Problem)))
+		} else if x.Problem != "" {
 			errs = append(errs, fmt.Errorf("the certificate order for %s has failed: %s; the POPs try again at %s", x.Apps[0], printable(x.Problem), human.Time(x.NextOrder)))
 		}
 	}

@@ -23,7 +23,7 @@ the rows are replicated. A loopback backend then belongs to that POP.
 | task | commands |
 |---|---|
 | set up a POP | [init] [join] [keygen] [check] [serve] [settings] |
-| publish an app | [expose] [service] [backend] [agent] [route] [cert] [cache] [dns] |
+| publish an app | [expose] [deploy] [service] [backend] [agent] [route] [cert] [cache] [dns] |
 | monitor | [status] [healthcheck] [top] [watch] [alert] |
 | find a fault | [requests] [explain] [probe] [query] [records] |
 | control access | [client] [token] [keys] |

@@ -20,6 +20,19 @@ type tableSum struct {
 	sum  uint64
 }
 
+// update reads only the rows that have changed.
+func (t *tableSum) update(table string, rows [][]any) {
+	for removed, added := range mesh.RowChanges(t.rows, rows) {
+		if removed != nil {
+			t.sum -= hashRow(table, removed)
+		}
+		if added != nil {
+			t.sum += hashRow(table, added)
+		}
+	}
+	t.rows = rows
+}
+
 // Update replaces the rows that the image has read again: all of them if it is complete.
 func (c *Checksum) Update(img *Image) {
 	if img.Changed == nil || c.byBackend == nil {
@@ -40,10 +53,7 @@ func (c *Checksum) Update(img *Image) {
 				c.backends += hash
 			}
 		} else if !mesh.SameSlice(other.rows, *part.rows) {
-			*other = tableSum{rows: *part.rows}
-			for _, row := range other.rows {
-				other.sum += hashRow(part.table.Name, row)
-			}
+			other.update(part.table.Name, *part.rows)
 		}
 		c.rest += other.sum
 	}

@@ -90,7 +90,7 @@ func (s *Server) endpointsWithoutDryRun() []endpoint {
 		{"POST /api/v1/client-rules", api.RoleAdmin, withBody(s, http.StatusCreated, s.setClientRule)},
 		{"DELETE /api/v1/client-rules/{id}", api.RoleAdmin, s.deleteClientRule},
 
-		{"GET /api/v1/certificates", api.RoleRead, sendList(s, p.Certificates.Certificates)},
+		{"GET /api/v1/certificates", api.RoleRead, s.certificates},
 		{"POST /api/v1/certificates/renew", api.RoleAdmin, withBody(s, http.StatusAccepted, s.renewCertificates)},
 		{"POST /api/v1/certificates/revoke", api.RoleAdmin, withBody(s, http.StatusOK, s.revokeCertificates)},
 

@@ -8,6 +8,16 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/wire"
 )
 
+func (s *Server) certificates(w http.ResponseWriter, r *http.Request) {
+	certs, query := s.running.Parts.Certificates, r.URL.Query()
+	if !query.Has("name") {
+		sendList(s, certs.Certificates)(w, r)
+		return
+	}
+	all, err := certs.CertificatesFor(r.Context(), api.CertificateQuery{Name: query.Get("name"), Ask: query.Get("ask") == "true"})
+	s.respond(w, http.StatusOK, all, err)
+}
+
 func (s *Server) renewCertificates(r *http.Request, renewal api.Renewal) ([]api.CertificateState, error) {
 	all, err := s.running.Parts.Certificates.RenewCertificates(r.Context(), renewal)
 	return wire.OrEmpty(all), err

@@ -8,25 +8,35 @@ import (
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/human"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/httproute"
 	"github.com/edgeproxy/edgeproxy/node/internal/certs/acme"
 	"github.com/edgeproxy/edgeproxy/node/internal/certs/certstore"
+	"golang.org/x/net/idna"
 )
 
 // OrderedPrefix begins the name by which the store and the status know an ordered certificate.
 const OrderedPrefix = "acme "
 
 // List returns the certificates in use, and the problems of files and orders, for the status and the metrics.
+// It leaves out custom domains, also their files.
 func (c *Certificates) List() (all []api.Certificate) {
+	isOfDomain, mayBeDomain := map[string]bool{}, c.manager.DomainTest()
 	for _, x := range c.Info() {
-		all = append(all, api.Certificate{File: x.File, Names: x.Names, NotBefore: x.NotBefore, NotAfter: x.NotAfter})
+		isOfDomain[x.File] = len(x.Names) == 1 && mayBeDomain(x.Names[0])
+		if !isOfDomain[x.File] {
+			all = append(all, api.Certificate{File: x.File, Names: x.Names, NotBefore: x.NotBefore, NotAfter: x.NotAfter})
+		}
 	}
 	for _, p := range c.Problems() {
-		all = append(all, api.Certificate{File: p.File, Problem: p.Message})
+		if !isOfDomain[p.File] {
+			all = append(all, api.Certificate{File: p.File, Problem: p.Message})
+		}
 	}
 	ordered := c.manager.List("")
 	for _, x := range ordered {
@@ -71,27 +81,71 @@ func Warnings(list []api.Certificate, now time.Time) (all []api.Warning) {
 
 // Certificates carries out api.Client.Certificates.
 func (c *Certificates) Certificates(context.Context) ([]api.CertificateState, error) {
-	all := orderStates(c.manager.List(""))
+	return slices.Concat(orderStates(c.manager.List("")), c.fileStates(), c.domainStates()), nil
+}
+
+// maxAskWait keeps the question to an app within the time that clients of the API wait.
+const maxAskWait = 8 * time.Second
+
+// CertificatesFor carries out api.Client.CertificatesFor.
+func (c *Certificates) CertificatesFor(ctx context.Context, q api.CertificateQuery) ([]api.CertificateState, error) {
+	if n := utf8.RuneCountInString(q.Name); n == 0 || n > mesh.MaxName {
+		return nil, &mesh.FieldError{Field: "name", Message: fmt.Sprintf("give a host name or an app of 1 to %d characters", mesh.MaxName)}
+	}
+	all, host := orderStates(c.manager.List(q.Name)), asciiName(q.Name)
+	if len(all) == 0 {
+		all = orderStates(c.manager.List(host))
+	}
+	for _, file := range c.fileStates() {
+		if slices.ContainsFunc(file.Names, func(name string) bool { return httproute.Pattern{Host: name}.HasHost(host) }) {
+			all = append(all, file)
+		}
+	}
+	if len(all) > 0 {
+		return all, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, maxAskWait)
+	defer cancel()
+	if domain, ok := c.manager.ExplainDomain(ctx, host, q.Ask); ok {
+		return orderStates([]acme.Status{domain}), nil
+	}
+	return nil, fmt.Errorf("certificate for %q %w: \"edgeproxy cert list\" shows the names", mesh.Shorten(q.Name, maxName), api.ErrNotFound)
+}
+
+// asciiName returns a host name as handshakes have it: in lower case, and in Punycode.
+func asciiName(name string) string {
+	name = strings.ToLower(strings.TrimSuffix(strings.TrimSpace(name), "."))
+	if ascii, err := idna.Lookup.ToASCII(name); err == nil {
+		return ascii
+	}
+	return name
+}
+
+// fileStates returns the certificate files, with their problems.
+func (c *Certificates) fileStates() (all []api.CertificateState) {
+	positions := map[string]int{} // of the files without a problem so far
 	for _, x := range c.Info() {
 		if !strings.HasPrefix(x.File, OrderedPrefix) {
+			positions[x.File] = len(all)
 			all = append(all, api.CertificateState{File: x.File, Names: x.Names, Issuer: x.Issuer, NotAfter: x.NotAfter})
 		}
 	}
 	for _, p := range c.Problems() {
-		if i := slices.IndexFunc(all, func(x api.CertificateState) bool { return x.File == p.File && x.Problem == "" }); i >= 0 {
+		if i, isListed := positions[p.File]; isListed {
 			all[i].Problem = p.Message
+			delete(positions, p.File)
 		} else if !strings.HasPrefix(p.File, OrderedPrefix) {
 			all = append(all, api.CertificateState{File: p.File, Names: []string{}, Problem: p.Message})
 		}
 	}
-	return all, nil
+	return all
 }
 
 func orderStates(list []acme.Status) (all []api.CertificateState) {
 	for _, x := range list {
 		s := leafState(x.Leaf)
 		s.Names, s.Missing, s.Apps, s.Revoked = x.Names, x.Missing, x.Apps, x.Revoked
-		s.Problem, s.Step, s.NextOrder = x.Problem, x.Step, x.Next.UTC()
+		s.Problem, s.Step, s.NextOrder, s.Domain = x.Problem, x.Step, x.Next.UTC(), x.IsDomain
 		all = append(all, s)
 	}
 	return all

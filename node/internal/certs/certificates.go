@@ -28,7 +28,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// Certificates has the certificates of a POP. It implements proxy.Certificates.
+// Certificates has the certificates of a POP. It implements proxy.Certificates and proxy.Domains.
 type Certificates struct {
 	*certstore.Store
 	DNS *dnsprovider.Provider // set it before LoadOrdered
@@ -96,12 +96,9 @@ func (c *Certificates) ChallengeCertificate(name string) *tls.Certificate {
 
 // HTTPChallenges returns the open challenges of type http-01, for the proxy.
 func (c *Certificates) HTTPChallenges() (open []mesh.Challenge) {
-	rows := c.mesh.Router.Snapshot().Certs
-	for i := range rows {
-		for _, x := range rows[i].Challenges {
-			if x.Type == "http-01" {
-				open = append(open, x)
-			}
+	for x := range c.mesh.Router.Snapshot().Certs.Challenges() {
+		if x.Type == "http-01" {
+			open = append(open, x)
 		}
 	}
 	return open

@@ -2,7 +2,6 @@ package certs
 
 import (
 	"net/http"
-	"slices"
 	"sync/atomic"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -30,7 +29,7 @@ func (h *HTTPServer) SetListening(open bool) { h.listening.Store(open) }
 // AdmitsDenied implements proxy.Handler. It reports whether an authority is checking a name: its
 // addresses are unknown, so an allow list would prevent every renewal.
 func (h *HTTPServer) AdmitsDenied() bool {
-	return slices.ContainsFunc(h.router.Snapshot().Certs, func(c mesh.Cert) bool { return len(c.Challenges) > 0 })
+	return h.router.Snapshot().Certs.HasChallenges()
 }
 
 // ServeHTTP implements proxy.Handler.

@@ -2,6 +2,7 @@ package certs
 
 import (
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/certs/acme"
 )
 
@@ -32,12 +33,17 @@ func write(tx *sqlite.Tx, c acme.Change) error {
 			return err
 		}
 	}
-	if c.DeletedCert == "" {
-		return nil
+	if c.NewDomain != "" {
+		if err := tx.Put(sqlite.Certs, mesh.CertID([]string{c.NewDomain}), map[string]any{"names": c.NewDomain}); err != nil {
+			return err
+		}
 	}
-	if _, err := tx.Delete(sqlite.CertOrders, c.DeletedCert); err != nil {
-		return err
+	for _, id := range c.DeletedCerts {
+		for _, table := range []sqlite.Table{sqlite.CertOrders, sqlite.Certs} {
+			if _, err := tx.Delete(table, id); err != nil {
+				return err
+			}
+		}
 	}
-	_, err := tx.Delete(sqlite.Certs, c.DeletedCert)
-	return err
+	return nil
 }

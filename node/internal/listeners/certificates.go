@@ -66,9 +66,8 @@ const faultLag = 5 * time.Second
 
 // OrderRow returns the row of the ordered certificate for a service's names, or the zero value.
 func OrderRow(snap *mesh.Snapshot, sni []string) (row mesh.Cert) {
-	id := mesh.CertID(slices.DeleteFunc(slices.Clone(sni), func(name string) bool { return name == "*" }))
-	if i := slices.IndexFunc(snap.Certs, func(c mesh.Cert) bool { return c.ID == id }); i >= 0 {
-		row = snap.Certs[i]
+	if found := snap.Certs.Get(slices.DeleteFunc(slices.Clone(sni), func(name string) bool { return name == "*" })...); found != nil {
+		row = *found
 	}
 	return row
 }
@@ -84,10 +83,17 @@ func IsOutdated(f mesh.Fault, snap *mesh.Snapshot, now time.Time) bool {
 
 // AwaitsFirstCertificate reports whether a fault is about the order for a service, none of whose names has been issued yet.
 func AwaitsFirstCertificate(f mesh.Fault, snap *mesh.Snapshot) bool {
+	if !f.Kind.IsAboutOrder() {
+		return false
+	}
 	names := snap.Service(f.App).SNI
 	isOfService := func(name string) bool { return slices.Contains(names, name) }
-	wasIssued := func(c mesh.Cert) bool { return c.Chain != "" && slices.ContainsFunc(c.Names, isOfService) }
-	return f.Kind.IsAboutOrder() && !slices.ContainsFunc(snap.Certs, wasIssued)
+	for c := range snap.Certs.All() {
+		if c.Chain != "" && slices.ContainsFunc(c.Names, isOfService) {
+			return false
+		}
+	}
+	return true
 }
 
 // MaxOrderedNames is the number of names that Let's Encrypt, ZeroSSL and Google put into one certificate.

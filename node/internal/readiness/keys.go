@@ -13,9 +13,9 @@ const keyTimeout = 10 * time.Second
 // awaitsKeys reports whether a living POP has yet to give this one a private key.
 // Until then, handshakes for that certificate fail.
 func (r *Readiness) awaitsKeys() bool {
-	copies, pops := r.router.Snapshot().CertKeys, r.db.POPs()
-	for c := range copies {
-		if _, has := copies[mesh.CertKey{Key: c.Key, POP: r.self}]; has {
+	certs, pops := r.router.Snapshot().Certs, r.db.POPs()
+	for c := range certs.AllCopies() {
+		if _, has := certs.Sealed(mesh.CertKey{Key: c.Key, POP: r.self}); has {
 			continue
 		}
 		if holder, ok := pops.Get(c.POP); ok && holder.Alive {

@@ -94,7 +94,7 @@ func (f *forgetter) deleteRows(tx *sqlite.Tx, names []string) error {
 			}
 		}
 	}
-	for k := range f.Router.Snapshot().CertKeys { // a new machine of that name cannot read them
+	for k := range f.Router.Snapshot().Certs.AllCopies() { // a new machine of that name cannot read them
 		if !slices.Contains(names, k.POP) {
 			continue
 		}

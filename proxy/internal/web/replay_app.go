@@ -33,7 +33,7 @@ func (x *outbound) shunsApp(app string) bool {
 // takes no replays from the router, or refuses the client.
 func (x *outbound) leaveRouter(app string, out *http.Request) error {
 	snap := x.server.cfg.Router.Snapshot()
-	if x.asksLogin { // a tenant's 200 would admit the client
+	if x.isQuestion { // a tenant's 200 would admit the client
 		return failure.Replay.Because(errors.New("a login server cannot name another app in " + replayHeader))
 	}
 	if block := dispatch.ReplayBlock(snap, x.route.App, app); block.Cause != "" {

@@ -182,6 +182,14 @@ func (c *comparison) compareTLS(app string) {
 	}
 }
 
+// compareDomains warns if the custom domains of a site get no more certificates.
+func (c *comparison) compareDomains(app string) {
+	old, now := c.Before.Service(app), c.After.Service(app)
+	if old.AsksForDomains() && now.OnDemandTLS == "" && now.ServesDomains() {
+		c.say(true, `app %s loses --on-demand-tls, so its custom domains work only until their certificates expire; to end them at once, remove its host "*"`, app)
+	}
+}
+
 // recordKinds are the types of DNS records that lead clients somewhere. Those of one kind can replace each other.
 var recordKinds = map[string]string{"A": "address", "AAAA": "address", "ALIAS": "address", "CNAME": "address", "MX": "MX", "SRV": "SRV"}
 

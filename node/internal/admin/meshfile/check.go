@@ -37,6 +37,7 @@ func (f *File) checkServices(p *Plan, byApp map[string]mesh.Service, backends []
 		f.addError(c.section, c.wanted, cmp.Or(err, services.CheckRoutes(&old, &service, cfg.Force), cfg.Force.Lift(services.CheckNames(&old, &service))))
 		f.addError(c.section, c.wanted, services.CheckExceptions(&old, &service, cfg.Force))
 		old.App = c.old.name
+		f.addError(c.section, c.wanted, services.CheckDomainRoutes(&old, &service, cfg.Force))
 		f.addError(c.section, c.wanted, services.CheckMistaken(&old, patch, hasBackends, cfg.Force))
 		byApp[c.old.name] = service
 	}

@@ -15,6 +15,8 @@
 // Several orders run at a time, and renewals start first. A name that fails is left out of the certificate and
 // tried again. A valid certificate is served until another one has its names. Serving needs only the POP's own rows.
 //
+// Sites with the option on_demand_tls also get certificates for their customers' domains (domain_names.go).
+//
 // The package does not configure services and opens no listener.
 package acme
 
@@ -23,6 +25,8 @@ import (
 	"context"
 	"crypto/ed25519"
 	"crypto/x509"
+	"maps"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -31,6 +35,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/certs/certstore"
 	"github.com/rs/zerolog"
+	"golang.org/x/sync/semaphore"
 )
 
 // LetsEncrypt is the directory of the default authority.
@@ -48,7 +53,8 @@ type Config struct {
 	// account binding). EABKey is in base64url. "": no binding.
 	EABKeyID, EABKey string
 
-	DNS *dnsprovider.Provider // nil: only the public zones answer dns-01 challenges
+	DNS  *dnsprovider.Provider // nil: only the public zones answer dns-01 challenges
+	Apps Apps                  // may be nil if no service has the option on_demand_tls
 }
 
 // Mesh is the part of the POP that this package needs. It is safe for concurrent use.
@@ -75,12 +81,19 @@ type Picture struct {
 
 // Change is a set of rows to write.
 type Change struct {
-	Certs       []mesh.Cert                // without their Orders
-	Orders      map[string]mesh.CertOrders // by the id of the certificate
-	Keys        map[mesh.CertKey]string
-	Renewals    map[string]time.Time // of certificates, by id
-	DeletedCert string               // id, or ""
-	DeletedKeys []mesh.CertKey       // of certificates that were replaced
+	Certs        []mesh.Cert                // without their Orders
+	Orders       map[string]mesh.CertOrders // by the id of the certificate
+	Keys         map[mesh.CertKey]string
+	Renewals     map[string]time.Time // of certificates, by id
+	NewDomain    string               // gets a row with only its name, unless it has one; "": none
+	DeletedCerts []string             // ids
+	DeletedKeys  []mesh.CertKey       // of certificates that were replaced
+}
+
+// delete adds the removal of a row and of its private keys.
+func (c *Change) delete(p Picture, row mesh.Cert) {
+	c.DeletedCerts = append(c.DeletedCerts, row.ID)
+	c.DeletedKeys = slices.Concat(c.DeletedKeys, p.keyCopies(row.Chain), p.keyCopies(row.Orders.Previous))
 }
 
 // Identity is the key of this POP.
@@ -100,7 +113,6 @@ type Manager struct {
 	log  zerolog.Logger
 
 	held       *held
-	answers    atomic.Pointer[answers]
 	services   atomic.Pointer[indexedServices]
 	writeFails atomic.Bool // the last write has failed
 	tasks      taskSet
@@ -111,10 +123,24 @@ type Manager struct {
 
 	checkTimeout time.Duration // defaultCheckTimeout; tests shorten it
 
+	onDemand
+
 	// These are used by Run only, and by the task of a row while it runs.
 	watches           map[string]*watch // by the row's id
 	invalidPublicKeys map[string]bool   // POPs with invalid public keys
 	deletedCopies     map[string]bool   // fingerprints of the keys of which this POP has deleted its copy
+}
+
+// onDemand has the parts of a Manager for custom domains.
+type onDemand struct {
+	asker       asker
+	demands     *demands
+	waiting     *semaphore.Weighted // handshakes
+	domainKeys  domainKeys
+	domainTasks taskSet // apart from those of services, so that they take none of their places or pauses
+	budget      budget
+	renewals    renewalFailures
+	domains     domainSet
 }
 
 // New returns a Manager that orders nothing until Run. It puts the certificates into the store. If own is
@@ -124,7 +150,12 @@ func New(cfg Config, m Mesh, own Identity, store *certstore.Store, log zerolog.L
 	a := &Manager{cfg: cfg, mesh: m, own: own, log: log, held: &held{self: cfg.Node, own: own, store: store, log: log}, lookup: lookupNames,
 		sleep: loops.Sleep, watches: map[string]*watch{}, invalidPublicKeys: map[string]bool{}, deletedCopies: map[string]bool{}}
 	a.tasks.running, a.checkTimeout, a.isPublic = map[string]bool{}, defaultCheckTimeout, hasPublicAddress
-	a.answers.Store(&answers{})
+	a.onDemand = onDemand{
+		asker: asker{apps: cfg.Apps, sites: map[string]askedSite{}}, demands: newDemands(), waiting: semaphore.NewWeighted(maxWaiting),
+		domainKeys:  domainKeys{opened: map[string]openedDomain{}, unreadable: map[string]bool{}},
+		domainTasks: taskSet{running: map[string]bool{}},
+		domains:     domainSet{byID: map[string]*domain{}, byKey: map[string]*domain{}, lost: map[string]lostChain{}},
+	}
 	return a
 }
 
@@ -141,6 +172,7 @@ func (m *Manager) Run(ctx context.Context) error {
 	tick := loops.NewTicker(interval)
 	defer tick.Stop()
 	defer m.tasks.Wait()
+	defer m.domainTasks.Wait()
 	for {
 		m.step(ctx)
 		select {
@@ -154,12 +186,12 @@ func (m *Manager) Run(ctx context.Context) error {
 // step does everything that is due now. What needs the network runs in the background.
 func (m *Manager) step(ctx context.Context) {
 	running := m.tasks.ids() // before the rows are read, so that they have the results of the other tasks
+	maps.Copy(running, m.domainTasks.ids())
 	p, ok := m.mesh.Picture()
 	if p.Snapshot == nil {
 		return
 	}
 	now := m.mesh.Now()
-	m.answers.Store(newAnswers(p.Snapshot.Certs))
 	state := m.held.load(p.Snapshot, now)
 	if !ok {
 		return
@@ -173,7 +205,11 @@ func (m *Manager) step(ctx context.Context) {
 	if !running[accountTask] && m.needsAccount(now) {
 		due = append(due, task{id: accountTask, run: m.makeAccount})
 	}
-	m.tasks.start(ctx, due, now)
+	started := m.tasks.start(ctx, due, startsPerStep, now)
+	due = m.stepDomains(ctx, p, state.names, running, now)
+	if !m.tasks.isPaused(now) {
+		m.domainTasks.start(ctx, due, startsPerStep-started, now)
+	}
 }
 
 // write writes rows. It logs the first of several errors, and the success after them. The next step

@@ -33,7 +33,7 @@ func TestExplain(t *testing.T) {
 // TestHTTP: port 80 answers the authority and leads everybody else to https.
 func TestHTTP(t *testing.T) {
 	m, pops := newMesh(t, "")
-	m.certs["x"] = mesh.Cert{ID: "x", Challenges: []mesh.Challenge{{Type: "http-01", Name: "www.example.com", Token: "abc", Proof: "abc.def"}}}
+	m.certs["x"] = mesh.Cert{Names: m.names, Challenges: []mesh.Challenge{{Type: "http-01", Name: "www.example.com", Token: "abc", Proof: "abc.def"}}}
 	for _, test := range []struct {
 		method, host, path string
 		status             int

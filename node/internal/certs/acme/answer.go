@@ -13,31 +13,12 @@ import (
 	"github.com/mholt/acmez/v3/acme"
 )
 
-// answers are this POP's responses to a certificate authority that checks a name. They are immutable.
-type answers struct {
-	http map[string]string         // proofs by token
-	tls  map[string]mesh.Challenge // by name
-}
-
-func newAnswers(all []mesh.Cert) *answers {
-	a := &answers{http: map[string]string{}, tls: map[string]mesh.Challenge{}}
-	for _, c := range all {
-		for _, x := range c.Challenges {
-			switch x.Type {
-			case acme.ChallengeTypeHTTP01:
-				a.http[x.Token] = x.Proof
-			case acme.ChallengeTypeTLSALPN01:
-				a.tls[strings.ToLower(x.Name)] = x
-			}
-		}
-	}
-	return a
-}
-
 // ChallengeCertificate returns the certificate with which a name is proved to the authority
 // (TLS-ALPN-01), or nil if there is none.
 func (m *Manager) ChallengeCertificate(name string) *tls.Certificate {
-	x, ok := m.currentAnswers().tls[strings.ToLower(name)]
+	x, ok := m.findChallenge(func(x mesh.Challenge) bool {
+		return x.Type == acme.ChallengeTypeTLSALPN01 && strings.EqualFold(x.Name, name)
+	})
 	if !ok {
 		return nil
 	}
@@ -49,12 +30,16 @@ func (m *Manager) ChallengeCertificate(name string) *tls.Certificate {
 	return cert
 }
 
-// currentAnswers returns the newest answers: an authority may ask before the next step.
-func (m *Manager) currentAnswers() *answers {
-	if p, ok := m.mesh.Picture(); ok {
-		return newAnswers(p.Snapshot.Certs)
+// findChallenge returns an open challenge from the newest rows, because an authority may ask before the next step.
+func (m *Manager) findChallenge(matches func(mesh.Challenge) bool) (_ mesh.Challenge, found bool) {
+	if p, _ := m.mesh.Picture(); p.Snapshot != nil {
+		for x := range p.Snapshot.Certs.Challenges() {
+			if matches(x) {
+				return x, true
+			}
+		}
 	}
-	return m.answers.Load()
+	return mesh.Challenge{}, false
 }
 
 const challengePath = "/.well-known/acme-challenge/"
@@ -63,9 +48,9 @@ const challengePath = "/.well-known/acme-challenge/"
 // port of the host's service. That includes unknown tokens: they may be those of another program, such as certbot.
 func (m *Manager) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if token, ok := strings.CutPrefix(r.URL.Path, challengePath); ok {
-		if proof := m.currentAnswers().http[token]; proof != "" {
+		if x, found := m.findChallenge(func(x mesh.Challenge) bool { return x.Type == acme.ChallengeTypeHTTP01 && x.Token == token }); found {
 			w.Header().Set("Content-Type", "text/plain")
-			_, _ = w.Write([]byte(proof)) // if it fails, the client has gone
+			_, _ = w.Write([]byte(x.Proof)) // if it fails, the client has gone
 			return
 		}
 	}

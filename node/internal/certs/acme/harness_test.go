@@ -22,6 +22,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/gossip/identity"
 	"github.com/edgeproxy/edgeproxy/internal/testkit"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 	"github.com/edgeproxy/edgeproxy/node/internal/certs/certstore"
 	"github.com/letsencrypt/pebble/v2/ca"
 	"github.com/letsencrypt/pebble/v2/core"
@@ -30,8 +31,6 @@ import (
 	"github.com/letsencrypt/pebble/v2/wfe"
 	"github.com/rs/zerolog"
 )
-
-const day = 24 * time.Hour
 
 func TestMain(m *testing.M) {
 	for name, value := range map[string]string{"PEBBLE_VA_ALWAYS_VALID": "1", "PEBBLE_VA_NOSLEEP": "1", "PEBBLE_WFE_NONCEREJECT": "0"} {
@@ -69,7 +68,7 @@ func (m *memory) Now() time.Time { return m.now }
 func (m *memory) Picture() (Picture, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	s := &mesh.Snapshot{CertKeys: maps.Clone(m.seals), Certs: slices.Collect(maps.Values(m.certs))}
+	s := &mesh.Snapshot{Certs: meshtest.Certs(slices.Collect(maps.Values(m.certs)), m.seals)}
 	if len(m.names) > 0 {
 		s.Services = []mesh.Service{{App: "web", Mode: mesh.TLSTerminate, Cert: mesh.SourceACME, SNI: m.names, Listen: []string{":443"}}}
 	}
@@ -101,14 +100,16 @@ func (m *memory) Write(_ context.Context, c Change) error {
 	for _, k := range c.DeletedKeys {
 		delete(m.seals, k)
 	}
-	delete(m.certs, c.DeletedCert)
+	for _, id := range c.DeletedCerts {
+		delete(m.certs, id)
+	}
 	return nil
 }
 
 // newMesh returns POPs a, b and c with a service for www.example.com.
 func newMesh(t *testing.T, directory string) (*memory, map[string]*Manager) {
 	t.Helper()
-	m := &memory{t: t, pops: map[string]*Manager{}, now: time.Now(), keys: map[string]ed25519.PublicKey{}, certs: map[string]mesh.Cert{},
+	m := &memory{t: t, pops: map[string]*Manager{}, now: time.UnixMilli(time.Now().UnixMilli()), keys: map[string]ed25519.PublicKey{}, certs: map[string]mesh.Cert{},
 		seals: map[mesh.CertKey]string{}, names: []string{"www.example.com"}}
 	for _, name := range []string{"a", "b", "c"} {
 		m.add(name, directory)

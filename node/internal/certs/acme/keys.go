@@ -16,34 +16,61 @@ import (
 func (m *Manager) shareKeys(ctx context.Context, p Picture, state *heldState) {
 	change := Change{Keys: map[mesh.CertKey]string{}}
 	for _, c := range state.chains {
-		if c.der == nil {
-			if c.sealed != "" && !m.deletedCopies[c.key] {
-				change.DeletedKeys = append(change.DeletedKeys, mesh.CertKey{Key: c.key, POP: m.cfg.Node})
-			}
-			continue
-		}
-		lack := slices.DeleteFunc(slices.Collect(maps.Keys(p.Keys)), func(pop string) bool { return p.hasCopy(pop, c.key) })
-		able := slices.DeleteFunc(slices.Clone(p.Alive), func(pop string) bool { return !p.hasCopy(pop, c.key) })
-		if len(lack) == 0 || len(able) > 0 && rankPOPs(c.key, able)[0] != m.cfg.Node {
-			continue
-		}
-		for _, pop := range lack {
-			if err := p.addCopy(c, pop, change.Keys); err != nil && !m.invalidPublicKeys[pop] {
-				m.log.Error().Err(err).Str("pop", pop).Msg("cannot encrypt the private keys of certificates for another POP")
-				m.invalidPublicKeys[pop] = true
-			}
+		if c.der != nil {
+			m.addCopies(p, c, p.popsToGetKey(m.cfg.Node, c.key), change.Keys)
+		} else if c.sealed != "" {
+			m.deleteOwnCopy(c.key, &change)
 		}
 	}
-	if len(change.Keys)+len(change.DeletedKeys) > 0 && m.write(ctx, change) == nil {
-		for _, k := range change.DeletedKeys {
-			m.deletedCopies[k.Key] = true
+	m.writeKeys(ctx, change) // the next step tries again
+}
+
+// popsToGetKey returns the POPs without a copy of a key, unless another POP is to make these.
+func (p *Picture) popsToGetKey(self, key string) []string {
+	lacking := slices.DeleteFunc(slices.Collect(maps.Keys(p.Keys)), func(pop string) bool { return p.hasCopy(pop, key) })
+	if len(lacking) == 0 {
+		return nil
+	}
+	able := slices.DeleteFunc(slices.Clone(p.Alive), func(pop string) bool { return !p.hasCopy(pop, key) })
+	if len(able) > 0 && rankPOPs(key, able)[0] != self {
+		return nil
+	}
+	return lacking
+}
+
+func (m *Manager) addCopies(p Picture, c heldCert, pops []string, into map[mesh.CertKey]string) {
+	for _, pop := range pops {
+		if err := p.addCopy(c, pop, into); err != nil && !m.invalidPublicKeys[pop] {
+			m.log.Error().Err(err).Str("pop", pop).Msg("cannot encrypt the private keys of certificates for another POP")
+			m.invalidPublicKeys[pop] = true
 		}
 	}
 }
 
+// deleteOwnCopy adds the removal of a copy that this POP cannot decrypt, unless it has removed one of that key before.
+func (m *Manager) deleteOwnCopy(key string, change *Change) {
+	if !m.deletedCopies[key] {
+		change.DeletedKeys = append(change.DeletedKeys, mesh.CertKey{Key: key, POP: m.cfg.Node})
+	}
+}
+
+// writeKeys writes new and deleted copies, with the deleted rows that they belong to. It returns false if that fails.
+func (m *Manager) writeKeys(ctx context.Context, change Change) bool {
+	if len(change.Keys)+len(change.DeletedKeys)+len(change.DeletedCerts) == 0 {
+		return true
+	}
+	if m.write(ctx, change) != nil {
+		return false
+	}
+	for _, k := range change.DeletedKeys {
+		m.deletedCopies[k.Key] = true
+	}
+	return true
+}
+
 // hasCopy reports whether a POP that is not forgotten has a copy of the private key with this fingerprint.
 func (p *Picture) hasCopy(pop, key string) bool {
-	_, ok := p.Snapshot.CertKeys[mesh.CertKey{Key: key, POP: pop}]
+	_, ok := p.Snapshot.Certs.Sealed(mesh.CertKey{Key: key, POP: pop})
 	return ok && p.Keys[pop] != nil
 }
 
@@ -57,21 +84,16 @@ func (p *Picture) addCopy(c heldCert, pop string, into map[mesh.CertKey]string) 
 }
 
 // keyCopies returns the rows with the private key of a chain.
-func (p *Picture) keyCopies(chain string) (all []mesh.CertKey) {
+func (p *Picture) keyCopies(chain string) []mesh.CertKey {
 	leaf, err := parseLeaf(chain)
 	if err != nil {
 		return nil
 	}
-	key := fingerprint(leaf)
-	for k := range p.Snapshot.CertKeys {
-		if k.Key == key {
-			all = append(all, k)
-		}
-	}
-	return all
+	return p.Snapshot.Certs.Copies(fingerprint(leaf))
 }
 
 // deletion returns the change that removes a row with its private keys.
-func (p *Picture) deletion(row mesh.Cert) Change {
-	return Change{DeletedCert: row.ID, DeletedKeys: append(p.keyCopies(row.Chain), p.keyCopies(row.Orders.Previous)...)}
+func (p *Picture) deletion(row mesh.Cert) (change Change) {
+	change.delete(*p, row)
+	return change
 }

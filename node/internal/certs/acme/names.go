@@ -18,10 +18,14 @@ type neededCert struct {
 	onPort443 bool // the service listens at port 443, so the authority's TLS check reaches it
 
 	covered []neededCert // of other services, which are not ordered because this wildcard serves them
+
+	isDomain bool   // it is a custom domain, and apps are the sites that ask for those
+	siteHost string // for a custom domain: the name at which its DNS record should point
 }
 
 // neededCerts returns the certificates that services need, each one once.
 func neededCerts(snap *mesh.Snapshot) (list []neededCert) {
+	positions := map[string]int{} // by the joined names
 	for i := range snap.Services {
 		s := &snap.Services[i]
 		if s.Cert != mesh.SourceACME || s.Mode != mesh.TLSTerminate || len(s.Listen) == 0 {
@@ -31,22 +35,27 @@ func neededCerts(snap *mesh.Snapshot) (list []neededCert) {
 		if names = slices.DeleteFunc(names, func(name string) bool { return name == "*" }); len(names) == 0 {
 			continue
 		}
-		at := slices.IndexFunc(list, func(o neededCert) bool { return slices.Equal(o.names, names) })
-		if at < 0 {
+		at, isListed := positions[strings.Join(names, ",")]
+		if !isListed {
 			at, list = len(list), append(list, neededCert{names: names})
+			positions[strings.Join(names, ",")] = at
 		}
 		list[at].apps = append(list[at].apps, s.App)
-		list[at].onPort443 = list[at].onPort443 || slices.ContainsFunc(s.Listen, func(addr string) bool {
-			_, port, _ := net.SplitHostPort(addr)
-			return port == "443"
-		})
+		list[at].onPort443 = list[at].onPort443 || listensAt443(s)
 	}
 	return list
 }
 
+func listensAt443(s *mesh.Service) bool {
+	return slices.ContainsFunc(s.Listen, func(addr string) bool {
+		_, port, _ := net.SplitHostPort(addr)
+		return port == "443"
+	})
+}
+
 // shareWildcards leaves out the certificates whose names a working wildcard of another service has. Their apps become
 // apps of the wildcard.
-func shareWildcards(all []neededCert, snap *mesh.Snapshot, now time.Time) []neededCert {
+func shareWildcards(all []neededCert, rows []mesh.Cert, now time.Time) []neededCert {
 	var wildcards, others []neededCert
 	for _, c := range all {
 		if slices.ContainsFunc(c.names, isWildcard) {
@@ -57,7 +66,7 @@ func shareWildcards(all []neededCert, snap *mesh.Snapshot, now time.Time) []need
 	}
 	for i := range wildcards {
 		w := &wildcards[i]
-		working := workingNames(w.names, snap, now)
+		working := workingNames(w.names, rows, now)
 		isCovered := func(c neededCert) bool {
 			return !slices.ContainsFunc(c.names, func(name string) bool { return !hasName(working, name) })
 		}
@@ -75,10 +84,11 @@ func shareWildcards(all []neededCert, snap *mesh.Snapshot, now time.Time) []need
 
 // workingNames returns those of a service's names that a valid certificate with one of its wildcards has. That can be
 // the certificate of the service's earlier names. One that ends soon or is revoked does not count after a failed order.
-func workingNames(names []string, snap *mesh.Snapshot, now time.Time) (working []string) {
-	hasFailed := (&Picture{Snapshot: snap}).cert(names).Problem != ""
+func workingNames(names []string, rows []mesh.Cert, now time.Time) (working []string) {
+	id := mesh.CertID(names)
+	hasFailed := slices.ContainsFunc(rows, func(row mesh.Cert) bool { return row.ID == id && row.Problem != "" })
 	isOwnWildcard := func(name string) bool { return isWildcard(name) && slices.Contains(names, name) }
-	for _, row := range snap.Certs {
+	for _, row := range rows {
 		if !slices.ContainsFunc(row.Names, isOwnWildcard) {
 			continue
 		}

@@ -25,24 +25,26 @@ var ErrNotReplaced = errors.New("no newer certificate has replaced the previous 
 
 // Status describes the certificate that a service needs, and its orders.
 type Status struct {
-	Names   []string          // of the service
-	Apps    []string          // whose services have these names, or only names that this wildcard has
-	Leaf    *x509.Certificate // nil if there is none yet
-	Missing []string          // those of Names that Leaf lacks
-	Revoked bool
-	Step    string    // what the order does now; "" if none runs or is due
-	Problem string    // why the last order failed; "" if it did not
-	Next    time.Time // of the next order; zero if there is a Step
+	Names    []string          // of the service
+	Apps     []string          // whose services have these names, or only names that this wildcard has
+	Leaf     *x509.Certificate // nil if there is none yet
+	Missing  []string          // those of Names that Leaf lacks
+	Revoked  bool
+	IsDomain bool      // it is a custom domain, and Apps are the sites that ask for those
+	Step     string    // what the order does now; "" if none runs or is due
+	Problem  string    // why the last order failed; "" if it did not
+	Next     time.Time // of the next order; zero if there is a Step
 }
 
-// List returns the certificates that services need, of an app or with a host name, or all if name is "".
+// List returns the certificates that services need, of an app or with a host name, or all if name is "". It returns
+// a custom domain only by its name.
 func (m *Manager) List(name string) (all []Status) {
 	p, _ := m.mesh.Picture()
 	if p.Snapshot == nil {
 		return nil
 	}
 	now := m.mesh.Now()
-	state := m.held.load(p.Snapshot, now)
+	state := m.stateFor(name, p, m.held.load(p.Snapshot, now))
 	for _, needed := range state.needed {
 		if !needed.matches(name) {
 			continue
@@ -50,18 +52,20 @@ func (m *Manager) List(name string) (all []Status) {
 		row := p.cert(needed.names)
 		current := state.chains[row.Chain]
 		s := Status{Names: needed.names, Apps: needed.apps, Leaf: current.leaf, Missing: missingNames(current.leaf, needed.names),
-			Problem: row.Problem, Revoked: current.leaf != nil && current.key == row.Orders.RevokedKey}
+			IsDomain: needed.isDomain, Problem: row.Problem, Revoked: current.leaf != nil && current.key == row.Orders.RevokedKey}
 		switch next := nextOrder(row, current, replaceTime(row, current, time.Time{}), now); {
 		case p.isRunning(row, now) && len(row.Challenges) > 0:
 			s.Step = p.checkStep(row) + describeChallenges(row.Challenges)
 		case p.isRunning(row, now):
 			s.Step = "POP " + row.POP + " orders the certificate"
+		case !now.Before(next) && needed.isDomain && !current.isValid(now) && m.budget.nextOrder().After(now):
+			s.Step = "waiting for its turn, because the certificate authority limits the number of new certificates"
 		case !now.Before(next):
 			s.Step = "waiting for a POP to order the certificate"
 		default:
 			s.Next = next
 		}
-		if current.leaf != nil && current.der == nil && s.Problem == "" {
+		if current.lacksKey() && s.Problem == "" {
 			s.Problem = "this POP lacks the certificate's private key; it orders a new certificate within an hour unless another POP sends the key"
 		}
 		all = append(all, s)
@@ -82,9 +86,12 @@ func (w neededCert) isSharedBy(name string) bool {
 
 // hasName reports whether one of the patterns is good for a name as people type it.
 func hasName(patterns []string, name string) bool {
-	name = strings.ToLower(strings.TrimSuffix(name, "."))
+	name = plainName(name)
 	return slices.ContainsFunc(patterns, func(pattern string) bool { return covers(pattern, name) })
 }
+
+// plainName returns a host name that people have typed as the rows have it.
+func plainName(name string) string { return strings.ToLower(strings.TrimSuffix(name, ".")) }
 
 // checkStep returns the first words of Status.Step for a row with challenges. The row does not say when a wait has ended.
 func (p *Picture) checkStep(row mesh.Cert) string {
@@ -110,6 +117,7 @@ func (m *Manager) Renew(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
+	state = m.stateFor(name, p, state)
 	now, found, orders := m.mesh.Now(), false, map[string]mesh.CertOrders{}
 	for _, needed := range state.needed {
 		if !needed.matches(name) {
@@ -144,15 +152,16 @@ func requestTime(row mesh.Cert, now time.Time) time.Time {
 // ReplaceAll makes the POPs replace every certificate by one with a new private key. One that no service needs
 // now is replaced when a service needs it again. ReplaceAll does not wait.
 func (m *Manager) ReplaceAll(ctx context.Context) error {
-	p, state, err := m.readRows()
+	p, _, err := m.readRows()
 	if err != nil {
 		return err
 	}
 	orders := map[string]mesh.CertOrders{}
-	for _, row := range p.Snapshot.Certs {
-		if current := state.chains[row.Chain]; current.leaf != nil {
-			row.Orders.Requested, row.Orders.ReplaceKey = requestTime(row, m.mesh.Now()), current.key
-			orders[row.ID] = row.Orders
+	for row := range p.Snapshot.Certs.All() {
+		if leaf, err := parseLeaf(row.Chain); err == nil {
+			requested := row.Orders
+			requested.Requested, requested.ReplaceKey = requestTime(*row, m.mesh.Now()), fingerprint(leaf)
+			orders[row.ID] = requested
 		}
 	}
 	return m.mesh.Write(ctx, Change{Orders: orders})
@@ -173,13 +182,13 @@ func (m *Manager) Revoke(ctx context.Context, r Revocation) (revoked []*x509.Cer
 	if err != nil {
 		return nil, err
 	}
-	names := []string{r.Name}
+	state, names := m.stateFor(r.Name, p, state), []string{r.Name}
 	for _, needed := range neededCerts(p.Snapshot) { // a service that a wildcard serves may still have a certificate of its own
 		if slices.Contains(needed.apps, r.Name) {
 			names = append(names, needed.names...)
 		}
 	}
-	for _, row := range p.Snapshot.Certs {
+	for _, row := range state.rows {
 		for _, chain := range []string{row.Orders.Previous, row.Chain} {
 			c, inUse := state.chains[chain], chain == row.Chain && state.needs(row)
 			if c.leaf == nil || m.mesh.Now().After(c.leaf.NotAfter) || c.key == row.Orders.RevokedKey || inUse && r.Previous ||

@@ -15,6 +15,7 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/loops"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/mholt/acmez/v3"
+	"github.com/rs/zerolog"
 )
 
 // staging maps the directory of an authority to its directory for trial orders, which do not count
@@ -68,7 +69,6 @@ func (m *Manager) order(ctx context.Context, needed neededCert, row mesh.Cert, c
 // issuedCert is a new certificate. The zero value is none.
 type issuedCert struct {
 	heldCert
-	chain string // PEM
 	renew time.Time
 }
 
@@ -85,7 +85,11 @@ func (x *order) place(ctx context.Context) (issuedCert, error) {
 		x.retryAfter = after
 	}
 	if ca.retryAfter > 0 && err != nil && !errors.Is(err, errNothingNew) { // the refusal is not about single names
-		x.tasks.pause(x.mesh.Now().Add(min(ca.retryAfter, refusalPause)))
+		tasks := &x.tasks
+		if x.needed.isDomain {
+			tasks = &x.domainTasks
+		}
+		tasks.pause(x.mesh.Now().Add(min(ca.retryAfter, refusalPause)))
 	}
 	return issued, err
 }
@@ -164,8 +168,7 @@ func download(ctx context.Context, ca *authority, url string, key *ecdsa.Private
 	if err != nil {
 		return c, err
 	}
-	c.chain = string(found[0].ChainPEM)
-	if c.heldCert, err = newHeldCert(c.chain, der); err != nil {
+	if c.heldCert, err = newHeldCert(string(found[0].ChainPEM), der); err != nil {
 		return issuedCert{}, fmt.Errorf("the issued certificate is invalid: %w", err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, renewalInfoTimeout)
@@ -185,7 +188,11 @@ func (x *order) checkLimit(names []string) error {
 	if x.requested || p.Snapshot == nil {
 		return nil
 	}
-	end := limitEnd(p.Snapshot, names, x.current, x.mesh.Now())
+	rows := []mesh.Cert{p.cert(x.row.Names)}
+	if !x.needed.isDomain {
+		rows = x.held.load(p.Snapshot, x.mesh.Now()).rows
+	}
+	end := limitEnd(rows, names, x.current, x.mesh.Now())
 	if end.IsZero() {
 		return nil
 	}
@@ -217,11 +224,14 @@ func (x *order) result(ctx context.Context, issued issuedCert, err error) Change
 		for pop := range p.Keys {
 			_ = p.addCopy(issued.heldCert, pop, change.Keys) // shareKeys reports an error
 		}
-		var dropped string
-		row.Orders.Previous, dropped = choosePrevious(row, issued.leaf, row.Ended)
+		kept, dropped := choosePrevious(row, issued.leaf, row.Ended)
 		if p.Snapshot != nil {
 			change.DeletedKeys = p.keyCopies(dropped)
 		}
+		if p.Snapshot != nil && x.needed.isDomain { // thousands of them would double the size of the rows
+			change.DeletedKeys, kept = append(change.DeletedKeys, p.keyCopies(kept)...), ""
+		}
+		row.Orders.Previous = kept
 		row.Orders = withIssued(row.Orders, issued.heldCert, issuerName(x.cfg.Directory), row.Ended)
 		row.Chain, row.Renew, row.Failures = issued.chain, issued.renew, 0
 		x.log.Info().Strs("names", issued.leaf.DNSNames).Time("renewed", row.Renew).Msg("certificate ordered")
@@ -232,7 +242,15 @@ func (x *order) result(ctx context.Context, issued issuedCert, err error) Change
 	} else {
 		row.Failures++
 		row.Orders.RetryAfter = x.retryAfter
-		x.log.Error().Strs("names", row.Names).Str("reason", row.Problem).Dur("retry_ms", max(retryPause(row.Failures), x.retryAfter.Sub(row.Ended))).Msg("certificate order failed")
+		level := zerolog.ErrorLevel
+		if x.needed.isDomain { // the customer has to act
+			level = zerolog.InfoLevel
+		}
+		x.log.WithLevel(level).Strs("names", row.Names).Str("reason", row.Problem).
+			Dur("retry_ms", max(retryPause(row.Failures), x.retryAfter.Sub(row.Ended))).Msg("certificate order failed")
+	}
+	if x.needed.isDomain {
+		x.renewals.note(x.row, row)
 	}
 	change.Certs, change.Orders = []mesh.Cert{row}, map[string]mesh.CertOrders{row.ID: row.Orders}
 	return change

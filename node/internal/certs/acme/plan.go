@@ -20,7 +20,8 @@ const (
 	// The POPs order at most maxIssued certificates for the same names in a week, or in the lifetime of one if
 	// that is shorter. Let's Encrypt gives five a week, so two are left for the operator.
 	maxIssued = 3
-	week      = 7 * 24 * time.Hour
+	day       = 24 * time.Hour
+	week      = 7 * day
 )
 
 // atOnce is a time that has always come.
@@ -28,11 +29,10 @@ var atOnce = time.UnixMilli(1)
 
 // cert returns the row for some names, or a new one.
 func (p *Picture) cert(names []string) mesh.Cert {
-	id := mesh.CertID(names)
-	if i := slices.IndexFunc(p.Snapshot.Certs, func(c mesh.Cert) bool { return c.ID == id }); i >= 0 {
-		return p.Snapshot.Certs[i]
+	if row := p.Snapshot.Certs.Get(names...); row != nil {
+		return *row
 	}
-	return mesh.Cert{ID: id, Names: names}
+	return mesh.Cert{ID: mesh.CertID(names), Names: names}
 }
 
 // rankPOPs sorts POPs by how responsible they are for something. The result is the same on all POPs that
@@ -137,14 +137,14 @@ func retryPause(failures int64) time.Duration {
 
 // limitEnd returns the time until which the POPs order no further certificate for some names, or zero if they
 // may. Rows of other names count too, because their failed names were left out.
-func limitEnd(snap *mesh.Snapshot, names []string, current heldCert, now time.Time) time.Time {
+func limitEnd(rows []mesh.Cert, names []string, current heldCert, now time.Time) time.Time {
 	period := week
 	if current.leaf != nil {
 		period = min(period, lifetime(current.leaf))
 	}
 	id := mesh.CertID(names)
 	var ends []time.Time
-	for _, row := range snap.Certs {
+	for _, row := range rows {
 		for _, x := range row.Orders.Issued {
 			if end := unlessFuture(x.At, now).Add(period); x.Names == id && end.After(now) {
 				ends = append(ends, end)
@@ -170,7 +170,7 @@ func issuer(c mesh.Cert, key string) string {
 // until it expires, because it may serve some names, and an operator may change a service back. The row of a service that
 // a wildcard serves stays too, because it has the pause after a failed order, which may be needed again.
 func (p *Picture) obsoleteCert(self string, state *heldState, now time.Time) (row mesh.Cert, found bool) {
-	for _, c := range p.Snapshot.Certs {
+	for _, c := range state.rows {
 		leaf := state.chains[c.Chain].leaf
 		isValid := leaf != nil && !now.After(leaf.NotAfter)
 		if isValid || state.needs(c) || state.covers(c) {

@@ -51,13 +51,17 @@ func (x *order) problem(row mesh.Cert, err error) string {
 			continue
 		}
 		failed = append(failed, name)
-		reason := x.cfg.reason(x.failed[name])
+		cause := x.failed[name]
+		if x.needed.isDomain {
+			cause = forCustomer(cause, x.needed.siteHost)
+		}
+		reason := x.cfg.reason(cause)
 		if !slices.Contains(words(reason), name) {
 			reason = name + ": " + reason
 		}
 		reasons = append(reasons, reason)
 	}
-	if x.cfg.DNS.Client != nil && slices.ContainsFunc(failed, x.lacksProvider) { // this shows a mistyped zone
+	if x.cfg.DNS.Client != nil && !x.needed.isDomain && slices.ContainsFunc(failed, x.lacksProvider) { // this shows a mistyped zone
 		reasons = append(reasons, "the DNS provider is set only for "+strings.Join(x.cfg.DNS.Scope(), ", "))
 	}
 	if len(failed) > 1 { // the names and the first reason are seen, even if the rest is cut

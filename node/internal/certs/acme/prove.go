@@ -67,7 +67,7 @@ func (x *order) setMethods(ctx context.Context) {
 		switch {
 		case isWildcard(name):
 			x.methods[name] = byDNS
-		case !x.cfg.DNS.Proves(name):
+		case x.needed.isDomain || !x.cfg.DNS.Proves(name): // the DNS record of a custom domain must point here
 			x.methods[name] = methods
 		case !hasWildcard && x.isPublic(lookupCtx, name):
 			x.methods[name] = slices.Concat(methods, byDNS)
@@ -108,6 +108,7 @@ func (x *order) prove(ctx context.Context, ca *authority, replaces *x509.Certifi
 		if err := x.checkLimit(names); err != nil {
 			return acme.Order{}, err
 		}
+		x.countOrder(ca)
 		placed, err := newOrder(ctx, ca, names, replaces)
 		if err != nil {
 			if x.dropRejected(err) {

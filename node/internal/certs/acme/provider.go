@@ -39,12 +39,12 @@ func (m *Manager) lacksProvider(name string) bool { return !m.cfg.DNS.Proves(nam
 // orderDelay returns how long this POP leaves a due order to other POPs. A POP without a DNS provider does not
 // know which names need one, so it delays every order. If POPs have providers for different domains, others
 // may fail first, until the turn reaches the right one.
-func (m *Manager) orderDelay(p Picture, row mesh.Cert) time.Duration {
-	if m.usesProvider(row) {
+func (m *Manager) orderDelay(p Picture, needed neededCert, row mesh.Cert) time.Duration {
+	if m.usesProvider(row) && !needed.isDomain {
 		return time.Duration(p.turn(p.WithDNS, m.cfg.Node, row)) * turnTime
 	}
 	delay := time.Duration(p.turn(p.Alive, m.cfg.Node, row)) * turnTime
-	if m.cfg.DNS.Client == nil && len(p.WithDNS) > 0 {
+	if m.cfg.DNS.Client == nil && len(p.WithDNS) > 0 && !needed.isDomain {
 		delay += providerHeadStart
 		if slices.ContainsFunc(row.Names, isWildcard) { // which probably needs one, so each of them has its turn first
 			delay += time.Duration(len(p.WithDNS)-1) * turnTime

@@ -84,8 +84,8 @@ func TestWildcardWaitsForEachPOPWithAProvider(t *testing.T) {
 		p := Picture{Alive: pops, WithDNS: ranked[1:]}
 		without := &Manager{cfg: Config{Node: ranked[0], DNS: &dnsprovider.Provider{}}}
 		last := &Manager{cfg: Config{Node: ranked[2], DNS: &dnsprovider.Provider{Client: &zone{}, Zones: []string{apex}}}}
-		if isLater := without.orderDelay(p, row) > last.orderDelay(p, row); isLater != isWildcard(names[0]) {
-			t.Errorf("%s: the POP without a provider waits %v, and the last with one %v", names, without.orderDelay(p, row), last.orderDelay(p, row))
+		if isLater := without.orderDelay(p, neededCert{}, row) > last.orderDelay(p, neededCert{}, row); isLater != isWildcard(names[0]) {
+			t.Errorf("%s: the POP without a provider waits %v, and the last with one %v", names, without.orderDelay(p, neededCert{}, row), last.orderDelay(p, neededCert{}, row))
 		}
 	}
 }

@@ -71,18 +71,26 @@ func (s *taskSet) pause(until time.Time) {
 	s.pausedUntil = until
 }
 
-// start starts the most important of the tasks that are due, within the limits.
-func (s *taskSet) start(ctx context.Context, due []task, now time.Time) {
+// isPaused reports whether only urgent orders start.
+func (s *taskSet) isPaused(now time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	paused := now.Before(unlessFuture(s.pausedUntil, now))
+	return now.Before(unlessFuture(s.pausedUntil, now))
+}
+
+// start starts the most important of the tasks that are due, within the limits. It returns their number, which is at most limit.
+func (s *taskSet) start(ctx context.Context, due []task, limit int, now time.Time) (started int) {
+	paused := s.isPaused(now)
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	slices.SortStableFunc(due, task.compare)
-	stepLimit := len(s.running) + startsPerStep
 	for _, t := range due {
-		if len(s.running) >= min(stepLimit, maxRunning[t.priority]) || paused && t.priority != urgentOrder {
+		isFull := started == limit || len(s.running) >= maxRunning[t.priority]
+		if isFull || paused && t.priority != urgentOrder {
 			continue
 		}
 		s.running[t.id] = true
+		started++
 		s.group.Go(func() {
 			ctx, cancel := context.WithTimeout(ctx, orderTimeout)
 			defer cancel()
@@ -92,4 +100,5 @@ func (s *taskSet) start(ctx context.Context, due []task, now time.Time) {
 			delete(s.running, t.id)
 		})
 	}
+	return started
 }

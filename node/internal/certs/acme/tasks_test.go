@@ -53,15 +53,15 @@ func TestOrdersThatHangLeaveRoom(t *testing.T) {
 		flood := func(p priority, want int) {
 			t.Helper()
 			for i := range 200 {
-				s.start(ctx, []task{hanging(fmt.Sprint(p, "-", i), p, 0), hanging(fmt.Sprint(p, "+", i), p, 0)}, now)
+				s.start(ctx, []task{hanging(fmt.Sprint(p, "-", i), p, 0), hanging(fmt.Sprint(p, "+", i), p, 0)}, startsPerStep, now)
 			}
 			if got := len(s.ids()); got != want {
 				t.Fatalf("with priority %d, %d orders run, want %d", p, got, want)
 			}
 		}
-		s.start(ctx, []task{hanging("single", repeatedOrder, 0)}, now)
+		s.start(ctx, []task{hanging("single", repeatedOrder, 0)}, startsPerStep, now)
 		flood(repeatedOrder, 16)
-		s.start(ctx, []task{hanging("old", firstOrder, time.Minute), hanging("new", firstOrder, 0), hanging("renewal", urgentOrder, 0)}, now)
+		s.start(ctx, []task{hanging("old", firstOrder, time.Minute), hanging("new", firstOrder, 0), hanging("renewal", urgentOrder, 0)}, startsPerStep, now)
 		if ids := s.ids(); ids["old"] || !ids["new"] || !ids["renewal"] {
 			t.Errorf("%v run, want the renewal and the new order", ids)
 		}

@@ -39,30 +39,49 @@ func (m *Manager) dueTasks(p Picture, state *heldState, running map[string]bool,
 		if w == nil {
 			w = &watch{}
 		}
-		if watches[row.ID] = w; running[row.ID] {
+		watches[row.ID] = w
+		if running[row.ID] {
 			continue
 		}
-		replace := replaceTime(row, current, m.unusableTime(p, row, current, w, now))
-		runsElsewhere := row.POP != m.cfg.Node && p.isRunning(row, now)
-		track(&w.dueSince, !runsElsewhere && !now.Before(nextOrder(row, current, replace, now)), now)
-		failsWithProvider := row.Failures > 0 && m.usesProvider(row) // a restart of this POP may have removed the cause
-		switch {
-		case runsElsewhere:
-		case !w.dueSince.IsZero():
-			if waited := now.Sub(w.dueSince) - m.orderDelay(p, row); waited >= 0 {
-				due = append(due, task{row.ID, orderPriority(row, current, replace, now), waited, func(ctx context.Context) {
-					w.dueSince = time.Time{}
-					m.order(ctx, needed, row, current, !now.Before(replace))
-				}})
-			}
-		case p.isResponsible(m.cfg.Node, row), failsWithProvider:
-			if last, run := m.upkeep(row, current, w, now); run != nil {
-				due = append(due, task{row.ID, upkeepTask, now.Sub(last), run})
-			}
+		if t, isDue := m.dueTask(p, needed, row, current, w, now); isDue {
+			due = append(due, t)
 		}
 	}
 	m.watches = watches
 	return due
+}
+
+// dueTask returns what this POP has to do now for a row that has no task.
+func (m *Manager) dueTask(p Picture, needed neededCert, row mesh.Cert, current heldCert, w *watch, now time.Time) (t task, isDue bool) {
+	replace := replaceTime(row, current, m.unusableTime(p, row, current, w, now))
+	runsElsewhere := row.POP != m.cfg.Node && p.isRunning(row, now)
+	track(&w.dueSince, !runsElsewhere && !now.Before(nextOrder(row, current, replace, now)), now)
+	failsWithProvider := row.Failures > 0 && m.usesProvider(row) // a restart of this POP may have removed the cause
+	switch {
+	case runsElsewhere:
+	case !w.dueSince.IsZero():
+		order, rank := m.order, orderPriority(row, current, replace, now)
+		if needed.isDomain {
+			order, rank = m.orderDomain, domainPriority(row, current, now)
+		}
+		waited := now.Sub(w.dueSince) - m.orderDelay(p, needed, row)
+		return task{row.ID, rank, waited, func(ctx context.Context) {
+			w.dueSince = time.Time{}
+			order(ctx, needed, row, current, !now.Before(replace))
+		}}, waited >= 0
+	case p.isResponsible(m.cfg.Node, row), failsWithProvider:
+		last, run := m.upkeep(needed, row, current, w, now)
+		return task{row.ID, upkeepTask, now.Sub(last), run}, run != nil
+	}
+	return t, false
+}
+
+// domainPriority is orderPriority among custom domains. A visitor waits for a first order, and a renewal has weeks.
+func domainPriority(row mesh.Cert, current heldCert, now time.Time) priority {
+	if !current.isValid(now) && row.Failures == 0 {
+		return firstOrder
+	}
+	return repeatedOrder
 }
 
 // orderPriority returns the priority of an order that is due. replace is the row's replaceTime.
@@ -92,7 +111,7 @@ func (m *Manager) unusableTime(p Picture, row mesh.Cert, current heldCert, w *wa
 	directory := issuer(row, current.key)
 	isOwn := directory == "" || directory == m.cfg.Directory || directory == issuerName(m.cfg.Directory) // stored rows from before 1.1 have the full URL
 	track(&w.foreignSince, !isOwn && !p.MixedDirectories, now)
-	track(&w.keylessSince, current.leaf != nil && current.der == nil, now)
+	track(&w.keylessSince, current.lacksKey(), now)
 	switch {
 	case !w.foreignSince.IsZero():
 		return w.foreignSince.Add(settleTime)
@@ -104,18 +123,23 @@ func (m *Manager) unusableTime(p Picture, row mesh.Cert, current heldCert, w *wa
 	return w.keylessSince.Add(settleTime)
 }
 
-// upkeep returns what this POP has to do between the orders of a row, or nil, and when it last did that.
-func (m *Manager) upkeep(row mesh.Cert, current heldCert, w *watch, now time.Time) (last time.Time, run func(context.Context)) {
+// upkeep returns what this POP has to do between the orders of a row, or nil, and when it last did that. Customers
+// control the DNS of custom domains, so its answers end no pause there.
+func (m *Manager) upkeep(needed neededCert, row mesh.Cert, current heldCert, w *watch, now time.Time) (last time.Time, run func(context.Context)) {
 	if row.Failures == 0 {
 		w.answers = nil
 	}
+	hintsEvery := day
+	if !needed.isDomain && current.leaf != nil {
+		hintsEvery = min(hintInterval, lifetime(current.leaf)/24)
+	}
 	switch {
-	case row.Failures > 0 && now.Sub(w.dnsAt) >= dnsInterval:
+	case row.Failures > 0 && !needed.isDomain && now.Sub(w.dnsAt) >= dnsInterval:
 		return w.dnsAt, func(ctx context.Context) {
 			w.dnsAt = now
 			m.retryIfNamesMoved(ctx, row, w)
 		}
-	case current.leaf != nil && now.Sub(w.hintAt) >= min(hintInterval, lifetime(current.leaf)/24):
+	case current.leaf != nil && now.Sub(w.hintAt) >= hintsEvery:
 		return w.hintAt, func(ctx context.Context) {
 			w.hintAt = now
 			m.updateRenewal(ctx, row, current.leaf)
@@ -128,7 +152,7 @@ func (m *Manager) upkeep(row mesh.Cert, current heldCert, w *watch, now time.Tim
 // all POPs name now. Without that, a later change of the authority would not be noticed.
 func (m *Manager) recordIssuers(ctx context.Context, p Picture, state *heldState, running map[string]bool, now time.Time) {
 	orders := map[string]mesh.CertOrders{}
-	for _, row := range p.Snapshot.Certs {
+	for _, row := range state.rows {
 		current := state.chains[row.Chain]
 		if current.leaf != nil && !running[row.ID] && issuer(row, current.key) == "" && now.Sub(row.Ended) > settleTime && p.isResponsible(m.cfg.Node, row) {
 			orders[row.ID] = withIssued(row.Orders, current, issuerName(m.cfg.Directory), current.leaf.NotBefore)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/ecdsa"
 	"crypto/tls"
+	"crypto/x509"
 	"net"
 	"net/netip"
 	"slices"
@@ -104,6 +105,17 @@ func (s *Store) Until(name string) (end time.Time, ok bool) {
 		}
 	}
 	return end, false
+}
+
+// Leaf returns the best certificate for a host name in lower case, or nil.
+func (s *Store) Leaf(name string) *x509.Certificate {
+	exact, wildcard := s.index.Load().byName(name)
+	for _, certs := range [][]*certificate{exact, wildcard} {
+		if len(certs) > 0 {
+			return certs[0].cert.Leaf
+		}
+	}
+	return nil
 }
 
 // GetCertificate chooses the certificate for a handshake. It prefers an exact match for the name

@@ -25,14 +25,16 @@ type Ordered struct {
 func (s *Store) SetOrdered(all []Ordered) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	next := make([]*pair, len(all))
+	next, byName := make([]*pair, len(all)), map[string][]*pair{}
+	for _, p := range s.ordered {
+		byName[p.file] = append(byName[p.file], p)
+	}
 	for i, o := range all {
 		same := func(p *pair) bool {
-			return p.file == o.Name && slices.Equal(p.spareFor, o.SpareFor) &&
-				slices.EqualFunc(p.active.cert.Certificate, o.Cert.Certificate, slices.Equal)
+			return slices.Equal(p.spareFor, o.SpareFor) && slices.EqualFunc(p.active.cert.Certificate, o.Cert.Certificate, slices.Equal)
 		}
-		if known := slices.IndexFunc(s.ordered, same); known >= 0 {
-			next[i] = s.ordered[known]
+		if known := slices.IndexFunc(byName[o.Name], same); known >= 0 {
+			next[i] = byName[o.Name][known]
 			continue
 		}
 		next[i] = &pair{file: o.Name, spareFor: o.SpareFor, active: &certificate{file: o.Name, cert: o.Cert}}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 )
 
 func viewOfSite(host string) *view {
@@ -45,7 +46,7 @@ func TestOnlyTheWaitForAFirstCertificateIsNoOutage(t *testing.T) {
 	v := viewOfSite("a.test")
 	v.Parts = &Parts{POP: orderingPOP{}}
 	for chain, isFirst := range map[string]bool{"": true, "issued": false} {
-		v.snap.Certs = []mesh.Cert{{Names: []string{"a.test", "b.test"}, Chain: chain}}
+		v.snap.Certs = meshtest.Certs([]mesh.Cert{{Names: []string{"a.test", "b.test"}, Chain: chain}}, nil)
 		if w := popFaults(v)[0]; (w.Severity == risk) != isFirst {
 			t.Errorf("with the chain %q: %#v", chain, w)
 		}
