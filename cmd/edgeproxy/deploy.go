@@ -43,7 +43,8 @@ The exit code tells you what you can stop:
   3  neither; run the command again
 
 You can interrupt the command at any moment, and run it again at any POP. With
-only APP, it finishes an interrupted deploy, and lists the backends.` + runningHelp,
+only APP, it finishes an interrupted deploy, and lists the backends. After exit
+code 0 or 1, you can then stop those that it lists as idle.` + runningHelp,
 		Example: `  edgeproxy deploy web --port 3001
   edgeproxy deploy web '*-web-v42-*' --watch 2m
   edgeproxy deploy web --json`,
@@ -123,7 +124,7 @@ func (c *cli) printDeploy(result deploy.Result) error {
 		return c.printTable([]column{{name: "id"}, {name: "addr"}, {name: "pop"}, {name: "state"}}, rows)
 	})
 	switch result.Outcome {
-	case deploy.Released:
+	case deploy.Released, deploy.Unchanged:
 		if printErr != nil { // exit code 1 would let a pipeline stop the backends that serve
 			return errors.Join(printErr, errUnfinished)
 		}

@@ -130,13 +130,18 @@ func (m *Monitor) CheckNow(ctx context.Context, b *mesh.Backend) error {
 	return m.checkNow(ctx, b, m.checkOf(b))
 }
 
-// CheckOrConnect is like CheckNow, but a backend without a check must accept a connection.
+// CheckOrConnect is like CheckNow, but a backend without a check must accept a connection. So must one whose check
+// goes to another port, where another process may respond.
 func (m *Monitor) CheckOrConnect(ctx context.Context, b *mesh.Backend) error {
-	return m.checkNow(ctx, b, m.checkOrProbe(b))
+	check := m.effectiveCheck(b)
+	if err := m.checkNow(ctx, b, check); err != nil || check.Port == 0 {
+		return err
+	}
+	return m.checkNow(ctx, b, probeCheck)
 }
 
-// checkOrProbe returns the check of a backend, or one that only connects if it has none.
-func (m *Monitor) checkOrProbe(b *mesh.Backend) mesh.Check {
+// effectiveCheck returns the check of a backend, or one that only connects if it has none.
+func (m *Monitor) effectiveCheck(b *mesh.Backend) mesh.Check {
 	if check := m.checkOf(b); check.Kind != mesh.CheckOff {
 		return check
 	}
@@ -156,7 +161,7 @@ func (m *Monitor) checkNow(ctx context.Context, b *mesh.Backend, check mesh.Chec
 
 // Passes reports whether a backend passes one check from this POP. Without a check, it must accept a connection.
 func (m *Monitor) Passes(ctx context.Context, b *mesh.Backend) bool {
-	return m.checkOnce(ctx, Target(m.router.Snapshot(), b, m.checkOrProbe(b))) == nil
+	return m.checkOnce(ctx, Target(m.router.Snapshot(), b, m.effectiveCheck(b))) == nil
 }
 
 // Fall returns how many calls of Passes in a row must fail before this POP gives up the address of a backend. It

@@ -49,13 +49,16 @@ var (
 // parameters has a parser for each URL parameter. Its error names the valid values.
 var parameters = map[string]func(q *Query, text string) error{
 	"app":     func(q *Query, text string) error { q.app = text[:min(len(text), maxName)]; return nil },
-	"own_app": func(q *Query, text string) error { q.ownApp = text[:min(len(text), maxName)]; return nil },
 	"backend": func(q *Query, text string) error { q.backend = text[:min(len(text), maxName)]; return nil },
 	"host":    func(q *Query, text string) error { q.host = Escape(text); return nil },
 	"pop":     func(q *Query, text string) error { q.POP = text; return nil },
 	"since":   func(q *Query, text string) error { return ParseTime(&q.since, text, q.now) },
 	"until":   func(q *Query, text string) error { return ParseTime(&q.until, text, q.now) },
 	"around":  func(q *Query, text string) error { return ParseTime(&q.around, text, q.now) },
+	"own_app": func(q *Query, text string) error {
+		q.ownApp = text
+		return expect(len(text) < maxName, fmt.Sprintf("an app of less than %d bytes, which a request keeps whole", maxName))
+	},
 	"id": func(q *Query, text string) error {
 		q.id = strings.ToLower(text)
 		return expect(idPattern.MatchString(q.id), "a request ID: 32 hexadecimal digits, or at least the first 8")
@@ -186,9 +189,14 @@ func (q *Query) matches(r *Request) bool {
 	return strings.HasPrefix(r.ID, q.id) && (r.Failed || !q.failed) && r.Took >= q.slower &&
 		q.status[0] <= r.Status && r.Status <= q.status[1] &&
 		!r.end().Before(q.since) && (q.until.IsZero() || !r.Time.After(q.until)) &&
-		(q.app == "" || q.app == r.App || q.app == r.Site) && (q.ownApp == "" || q.ownApp == r.App) && q.matchesPath(r.Path) &&
+		(q.app == "" || q.app == r.App || q.app == r.Site) && q.matchesOwnApp(r) && q.matchesPath(r.Path) &&
 		(q.host == "" || isHost(r.Host, q.host)) && (!q.client.IsValid() || q.client.Contains(r.Client)) &&
 		(q.backend == "" || r.hasTried(q.backend))
+}
+
+// matchesOwnApp also leaves out the requests that began before since, because an earlier release has got those.
+func (q *Query) matchesOwnApp(r *Request) bool {
+	return q.ownApp == "" || q.ownApp == r.App && !r.Time.Before(q.since)
 }
 
 // hasTried reports whether the request was sent to a backend, or to one of its replicas.

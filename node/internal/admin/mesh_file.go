@@ -62,7 +62,7 @@ func (a *Admin) apply(ctx context.Context, text []byte, opts api.ApplyOptions, j
 		if err != nil {
 			return err
 		}
-		if applied, err = a.preview(plan, cfg.Snapshot, j); err != nil {
+		if applied, err = a.preview(plan, cfg.Snapshot, opts, j); err != nil {
 			return err
 		}
 		applied.Warnings = append(applied.Warnings, plan.Warnings...)
@@ -80,12 +80,15 @@ func (a *Admin) apply(ctx context.Context, text []byte, opts api.ApplyOptions, j
 }
 
 // preview returns what a plan changes, and what that does to clients. It takes out of the plan what would end a release too early.
-func (a *Admin) preview(plan *meshfile.Plan, before *mesh.Snapshot, j *judge) (applied api.Applied, err error) {
+func (a *Admin) preview(plan *meshfile.Plan, before *mesh.Snapshot, opts api.ApplyOptions, j *judge) (applied api.Applied, err error) {
 	change, pop := effects.Change{Before: before}, a.pop(before)
 	if change.After, err = plan.Snapshot(before); err != nil {
 		return applied, err
 	}
-	applied.Notes = slices.Concat(keepReleases(plan, change, pop), keepDeployed(plan, change))
+	applied.Notes = keepReleases(plan, change, pop)
+	if !opts.Force {
+		applied.Notes = append(applied.Notes, keepDeployed(plan, change)...)
+	}
 	if len(applied.Notes) > 0 {
 		if change.After, err = plan.Snapshot(before); err != nil {
 			return applied, err

@@ -21,6 +21,9 @@ import (
 // revocableFor is the time in which a later run of the command can take a switch back.
 const revocableFor = time.Hour
 
+// firstPage is the number of changes that lastSwitch reads before it reads all of that time.
+const firstPage = 10
+
 // appRows has one backend for each row of an app, sorted by ID. It lacks those that are marked as deleted.
 type appRows []*mesh.Backend
 
@@ -97,20 +100,25 @@ func switchRefusal(snap *mesh.Snapshot, app string) string {
 // lastSwitch returns the latest change that has drained or enabled one of the rows, if that is a switch.
 func (r *Running) lastSwitch(ctx context.Context, rows appRows) (*api.LastSwitch, error) {
 	now := r.cfg.Now()
-	changes, err := r.db.Store().Changes(ctx, sqlite.ChangeQuery{Since: now.Add(-revocableFor).UnixMilli(), Wait: recordWait})
-	if err != nil {
-		return nil, apiError(err)
-	}
 	isOfOtherApp := func(id string) bool { return rows.get(id) == nil }
-	for _, c := range changes {
-		drained, enabled := drainsOf(c)
-		if len(slices.DeleteFunc(slices.Concat(drained, enabled), isOfOtherApp)) == 0 {
-			continue
+	for _, limit := range []int{firstPage, 0} { // during a deploy, which asks often, the switch is among the latest
+		changes, err := r.db.Store().Changes(ctx, sqlite.ChangeQuery{Since: now.Add(-revocableFor).UnixMilli(), Limit: limit, Wait: recordWait})
+		if err != nil {
+			return nil, apiError(err)
 		}
-		if stepOf(c) != stepSwitch {
-			return nil, nil
+		for _, c := range changes {
+			drained, enabled := drainsOf(c)
+			switch {
+			case len(slices.DeleteFunc(slices.Concat(drained, enabled), isOfOtherApp)) == 0:
+			case stepOf(c) != stepSwitch:
+				return nil, nil
+			default:
+				return &api.LastSwitch{Change: c.ID, Age: max(now.UnixMilli()-c.At, 0), Replaced: append([]string{}, drained...)}, nil
+			}
 		}
-		return &api.LastSwitch{Change: c.ID, Age: max(now.UnixMilli()-c.At, 0), Replaced: append([]string{}, drained...)}, nil
+		if len(changes) < limit {
+			break
+		}
 	}
 	return nil, nil
 }
@@ -155,12 +163,16 @@ func asDeploy(ctx context.Context, undoes string) context.Context {
 // drain in this switch. Otherwise two sides of a partition could each drain what the other has chosen, and leave none.
 func writeSwitch(tx *sqlite.Tx, rows appRows, app string, s api.Switch) error {
 	for _, id := range s.To {
-		b := rows.get(id)
-		if b == nil {
+		_, exists, err := tx.Get(sqlite.Backends, id) // its agent may just have removed it
+		switch b := rows.get(id); {
+		case err != nil:
+			return err
+		case b == nil || !exists:
 			return notInApp(id, app)
-		}
-		if !b.Healthy {
+		case !b.Healthy:
 			return fmt.Errorf("%w: an operator has disabled the backend %s", api.ErrConflict, id)
+		case b.Expired:
+			return fmt.Errorf("%w: the agent of the backend %s sends no heartbeats", api.ErrConflict, id)
 		}
 	}
 	for _, b := range rows {

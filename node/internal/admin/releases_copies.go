@@ -43,6 +43,10 @@ func (a *Admin) addCopy(ctx context.Context, tx *sqlite.Tx, b *mesh.Backend, por
 	if b.Registration != nil || b.IsDirectory() || b.Transport.IsSocket() {
 		return "", &mesh.FieldError{Field: "of", Message: b.ID + " is a directory, a Unix socket or the backend of an agent, so it has no copy at another port"}
 	}
+	if b.Check != nil && b.Check.Port != 0 {
+		return "", &mesh.FieldError{Field: "of", Message: fmt.Sprintf("the health check of %s goes to port %d, so that of a copy would test the old version; "+
+			"the new backend needs its own --health-check", b.ID, b.Check.Port)}
+	}
 	twin := new(*b)
 	twin.ID = fmt.Sprint(strings.TrimSuffix(b.ID, fmt.Sprint("-", b.Addr.Port())), "-", port)
 	twin.Addr, twin.Row = netip.AddrPortFrom(b.Addr.Addr(), port), ""

@@ -23,18 +23,18 @@ func keepDeployed(plan *meshfile.Plan, change effects.Change) (notes []string) {
 	}
 	slices.Sort(apps)
 	for _, app := range slices.Compact(apps) {
-		if kept := deployedAndEnded(plan, rowsOfApp(change.Before, app), rowsOfApp(change.After, app)); kept != nil {
+		if kept := backendsToKeep(plan, rowsOfApp(change.Before, app), rowsOfApp(change.After, app)); kept != nil {
 			plan.KeepServing(kept)
 			notes = append(notes, fmt.Sprintf(`app %s keeps %s in service, because the file would leave only drained backends in their place; `+
-				`"edgeproxy deploy" chooses which ones serve`, app, human.List(kept, 5)))
+				`"edgeproxy deploy" chooses which ones serve, and --force applies the file as it is`, app, human.List(kept, 5)))
 		}
 	}
 	return notes
 }
 
-// deployedAndEnded returns the serving backends that a file removes or drains, if only backends that were drained
-// before are left for their machine or their app. Those that the file itself drains do not count.
-func deployedAndEnded(plan *meshfile.Plan, before, after appRows) (ids []string) {
+// backendsToKeep returns the serving backends that a file must not remove or drain. That is so if it would leave their
+// machine or their app only with backends that a deploy may have replaced: drained ones, which the file does not drain itself.
+func backendsToKeep(plan *meshfile.Plan, before, after appRows) (ids []string) {
 	isReplaced := func(b *mesh.Backend) bool {
 		old := before.get(b.ID)
 		return old != nil && old.Draining && b.Draining && !plan.Drains(b.ID)

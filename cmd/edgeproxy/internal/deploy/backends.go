@@ -124,7 +124,7 @@ var errInterfered = errors.New("another change came after the switch")
 func (r *run) whyNotDrained(views []view) string {
 	for _, v := range views {
 		if len(v.silent) > 0 {
-			return fmt.Sprintf(`POP %s does not answer, and may still send clients to %s; if it is gone for good, run "edgeproxy pop forget %s"`,
+			return fmt.Sprintf(`POP %s does not respond, and may still send clients to %s; if it is gone for good, run "edgeproxy pop forget %s"`,
 				list(v.silent), v.ID, v.silent[0])
 		}
 		text := v.first(api.BackendAtPOP.WhyNotDrained)
@@ -138,19 +138,21 @@ func (r *run) whyNotDrained(views []view) string {
 	return ""
 }
 
-// othersServe reports whether all POPs are known to have a serving backend that the flags do not name.
+// othersServe reports whether all POPs are known to have a serving backend that the flags do not name. If named ones serve
+// too, as those of agents do, that backend must also be up, because they may be the only ones that work.
 func (r *run) othersServe(ctx context.Context) bool {
 	if r.read(ctx) != nil {
 		return false
 	}
-	others := where(living(r.latest.Serving), func(b api.ReleaseBackend) bool { return !r.names(b) })
-	if len(others) == 0 {
-		return false
+	serving := living(r.latest.Serving)
+	others := where(serving, func(b api.ReleaseBackend) bool { return !r.names(b) })
+	views, err := r.look(ctx, others, false)
+	whyNot := func(at api.BackendAtPOP) string {
+		isSleeping := at.State == mesh.Asleep || at.State == mesh.Starting
+		if at.State == api.StateDraining || len(others) < len(serving) && !isSleeping {
+			return at.WhyNotUp()
+		}
+		return ""
 	}
-	views, err := r.look(ctx, others[:1], false) // a switch drains all of them
-	if err != nil || len(views) == 0 {
-		return false
-	}
-	isDrained := func(at api.BackendAtPOP) bool { return at.State == api.StateDraining }
-	return len(views[0].silent) == 0 && !slices.ContainsFunc(views[0].pops, isDrained)
+	return err == nil && slices.ContainsFunc(views, func(v view) bool { return len(v.silent) == 0 && v.first(whyNot) == "" })
 }

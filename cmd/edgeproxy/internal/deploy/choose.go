@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"regexp"
 	"slices"
@@ -30,9 +31,12 @@ func (r *run) choose(ctx context.Context) ([]api.ReleaseBackend, error) {
 		return s.chosen, err
 	}
 	copies, err := r.pop.AddCopies(ctx, r.App, api.Copies{Port: r.Port, Of: s.twinless})
+	if errors.Is(err, api.ErrExists) || errors.Is(err, api.ErrNotFound) {
+		return nil, fmt.Errorf("%w: %w", errOvertaken, err)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("the app has no backend at port %d beside %s, and this command cannot add one: %w\n"+
-			"an admin adds it once, on that machine: edgeproxy backend add ID --app %s --addr HOST:%[1]d --drained",
+			"to add it yourself, run this once on that machine: edgeproxy backend add ID --app %s --addr HOST:%[1]d --drained",
 			r.Port, list(s.twinless), err, r.App)
 	}
 	r.added = append(r.added, copies.Added...)

@@ -42,6 +42,7 @@ type Outcome string
 
 const (
 	Released    Outcome = "released"            // the old ones
+	Unchanged   Outcome = "unchanged"           // the idle ones; the run has named no backend, and found no switch to finish
 	NotSwitched Outcome = api.DeployNotSwitched // the new ones
 	TakenBack   Outcome = api.DeployTakenBack   // the new ones
 	Unfinished  Outcome = "unfinished"          // neither
@@ -51,7 +52,7 @@ const (
 type Result struct {
 	App     string  `json:"app"`
 	Outcome Outcome `json:"result"`
-	Reason  string  `json:"reason,omitempty"` // for any outcome but Released
+	Reason  string  `json:"reason,omitempty"` // unless the outcome is Released or Unchanged
 	Change  string  `json:"change,omitempty"` // the ID of the switch in the history
 
 	// These are empty if the POP has never responded.
@@ -68,7 +69,8 @@ type run struct {
 	change      string      // the switch that this run finishes
 	finished    string      // the switch of another run that this one has watched
 	added       []string    // the copies that this run has added
-	isSwitching bool        // a switch was sent, and the POP has not refused it
+	isSwitching bool        // a switch was sent, and the POP has reported no conflict
+	unwatched   []string    // the POPs that did not respond at the end of the watch
 }
 
 // Run carries out a deploy. It calls printLine with its progress.
@@ -76,7 +78,9 @@ func Run(ctx context.Context, pop *api.Client, cfg Config, printLine func(string
 	r := &run{Config: cfg, pop: pop, progress: progress{print: printLine}}
 	outcome, reason := r.deploy(ctx)
 	if outcome == NotSwitched || outcome == TakenBack {
-		r.removeCopies(ctx)
+		if err := r.removeCopies(ctx); err != nil {
+			outcome, reason = Unfinished, errors.Join(reason, err)
+		}
 	}
 	result := Result{App: cfg.App, Outcome: outcome, Change: r.change,
 		Serving: append([]api.ReleaseBackend{}, r.latest.Serving...), Idle: append([]api.ReleaseBackend{}, r.latest.Idle...)}
@@ -86,7 +90,7 @@ func Run(ctx context.Context, pop *api.Client, cfg Config, printLine func(string
 	return result
 }
 
-// deploy runs the five steps. The error is the reason for any outcome but Released.
+// deploy runs the five steps. The error is the reason for an outcome other than Released and Unchanged.
 func (r *run) deploy(ctx context.Context) (Outcome, error) {
 	last, err := r.switchToNew(ctx)
 	if err != nil {
@@ -105,10 +109,29 @@ func (r *run) deploy(ctx context.Context) (Outcome, error) {
 	if err := r.awaitDrain(ctx); err != nil {
 		return Unfinished, errors.Join(fault, err)
 	}
-	if fault != nil {
+	switch {
+	case fault != nil:
 		return TakenBack, fault
+	case last == nil && !r.namesBackends():
+		return Unchanged, nil
+	}
+	if err := r.checkReleased(); err != nil {
+		return Unfinished, err
 	}
 	return Released, nil
+}
+
+// checkReleased returns an error if the release was not judged everywhere, or other backends serve beside it. If only
+// others serve, a later deploy has replaced this one, and the old version is drained all the same.
+func (r *run) checkReleased() error {
+	if len(r.unwatched) > 0 {
+		return fmt.Errorf("POP %s did not respond at the end of the watch, so its requests were not judged", list(r.unwatched))
+	}
+	serving := living(r.latest.Serving)
+	if others := without(ids(serving), ids(where(serving, r.names))); len(others) > 0 && len(others) < len(serving) {
+		return fmt.Errorf("%w: %s now serves too", errInterfered, list(others))
+	}
+	return nil
 }
 
 // switchToNew runs steps 1 to 3. It returns the switch to the new backends, which an earlier run may have made. It
@@ -123,6 +146,9 @@ func (r *run) switchToNew(ctx context.Context) (*api.LastSwitch, error) {
 	if err := r.refusal(); err != nil {
 		return nil, err
 	}
+	if r.hasLostRelease() {
+		return r.latest.Switch, nil
+	}
 	for round := 1; ; round++ {
 		last, err := r.chooseAndSwitch(ctx)
 		if !errors.Is(err, errOvertaken) || round == maxRounds {
@@ -134,6 +160,13 @@ func (r *run) switchToNew(ctx context.Context) (*api.LastSwitch, error) {
 	}
 }
 
+// hasLostRelease reports whether the agents have removed all backends of the last switch, and the flags name none that
+// could take their place. Only the watch can help then, because it returns to the replaced ones.
+func (r *run) hasLostRelease() bool {
+	isAbandoned := r.latest.Switch != nil && len(living(r.latest.Serving)) == 0
+	return isAbandoned && r.Watch > 0 && !slices.ContainsFunc(living(r.latest.Idle), r.names)
+}
+
 // errOvertaken means that the backends have changed since the run has chosen among them.
 var errOvertaken = errors.New("another change came before the switch")
 
@@ -143,7 +176,7 @@ func (r *run) chooseAndSwitch(ctx context.Context) (*api.LastSwitch, error) {
 		return nil, err
 	}
 	serving, last := ids(r.latest.Serving), r.latest.Switch
-	isSwitched := isSameSet(ids(chosen), serving)
+	isSwitched := isSameSet(ids(chosen), ids(living(r.latest.Serving)))
 	if isSwitched && last != nil {
 		return last, nil
 	}
@@ -198,7 +231,7 @@ func (r *run) switchTo(ctx context.Context, from, to []string) (*api.LastSwitch,
 	}
 	r.isSwitching = true
 	if err != nil {
-		return nil, fmt.Errorf("the switch may have failed: %w", err)
+		return nil, fmt.Errorf("the POP has not confirmed the switch: %w", err)
 	}
 	r.latest = release
 	r.progress.say("switched to " + list(to))
@@ -218,17 +251,22 @@ func (r *run) read(ctx context.Context) error {
 	return err
 }
 
-// removeCopies removes what a failed run has added. Otherwise a token with the role deploy could later choose a mistyped port.
-func (r *run) removeCopies(ctx context.Context) {
+// removeCopies removes what a failed run has added. Otherwise a token with the role deploy could later choose a mistyped
+// port. It returns an error only if another run has switched to them.
+func (r *run) removeCopies(ctx context.Context) error {
 	if len(r.added) == 0 {
-		return
+		return nil
 	}
-	if err := r.pop.RemoveCopies(ctx, r.App, r.added); err != nil {
+	switch err := r.pop.RemoveCopies(ctx, r.App, r.added); {
+	case errors.Is(err, api.ErrExists):
+		return fmt.Errorf("another deploy has switched to %s: %w", list(r.added), err)
+	case err != nil:
 		r.progress.say(fmt.Sprintf("warning: cannot remove %s again: %v", list(r.added), err))
-		return
+	default:
+		r.latest.Idle = where(r.latest.Idle, func(b api.ReleaseBackend) bool { return !slices.Contains(r.added, b.ID) })
+		r.progress.say("removed " + list(r.added) + " again")
 	}
-	r.latest.Idle = where(r.latest.Idle, func(b api.ReleaseBackend) bool { return !slices.Contains(r.added, b.ID) })
-	r.progress.say("removed " + list(r.added) + " again")
+	return nil
 }
 
 func list(names []string) string { return human.List(names, 10) }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/internal/loops"
+	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 const (
@@ -48,7 +49,8 @@ func (r *run) retry(ctx context.Context, request func() error) error {
 
 // isLasting reports whether the same request would fail again.
 func isLasting(err error) bool {
-	return errors.Is(err, api.ErrToken) || errors.Is(err, api.ErrExists) || errors.Is(err, errOvertaken) || errors.Is(err, errInterfered)
+	isRefusal := errors.Is(err, api.ErrToken) || errors.Is(err, api.ErrExists) || errors.As(err, new(*mesh.FieldError))
+	return isRefusal || errors.Is(err, errOvertaken) || errors.Is(err, errInterfered)
 }
 
 // progress prints whole lines, which suit a terminal and the log of a pipeline alike.

@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,6 +30,16 @@ func (r *run) watch(ctx context.Context, last api.LastSwitch) (fault, err error)
 	if err != nil {
 		return nil, err
 	}
+	for round := 1; ; round++ {
+		fault, err := r.conclude(ctx, last, released, reason)
+		if !errors.As(err, new(unconfirmedError)) || round == maxRounds {
+			return fault, err
+		}
+	}
+}
+
+// conclude ends the watch of a switch to the released backends. reason is why they are bad, or "". The results are those of watch.
+func (r *run) conclude(ctx context.Context, last api.LastSwitch, released []api.ReleaseBackend, reason string) (fault, err error) {
 	if err := r.retry(ctx, func() error { return r.read(ctx) }); err != nil {
 		return nil, err
 	}
@@ -36,7 +47,7 @@ func (r *run) watch(ctx context.Context, last api.LastSwitch) (fault, err error)
 	releasedServes, replacedServes := overlaps(serving, ids(released)), overlaps(serving, last.Replaced)
 	switch {
 	case replacedServes && !releasedServes:
-		return fmt.Errorf("another command has taken the release back, and now %s serves", list(serving)), nil
+		return errors.New(cmp.Or(reason, "another command has switched back to "+list(serving))), nil
 	case replacedServes:
 		return nil, fmt.Errorf("%w: %s now serves", errInterfered, list(serving))
 	case reason == "":
@@ -44,7 +55,13 @@ func (r *run) watch(ctx context.Context, last api.LastSwitch) (fault, err error)
 	case last.Change != "" && (r.latest.Switch == nil || r.latest.Switch.Change != last.Change):
 		return nil, fmt.Errorf("%s; the release is not taken back, because %w", reason, errInterfered)
 	}
-	if err := r.takeBack(ctx, last.Replaced); err != nil {
+	err = r.takeBack(ctx, last.Replaced)
+	isOver := last.Age >= r.Watch.Milliseconds() // at the start of this run, so a pipeline may have stopped the old version
+	switch {
+	case errors.Is(err, errNoWayBack) && isOver && !r.namesBackends(): // the next deploy may bring the fix
+		r.progress.say(fmt.Sprintf("warning: %s; %v", reason, err))
+		return nil, nil
+	case err != nil:
 		return nil, fmt.Errorf("%s; %w", reason, err)
 	}
 	return errors.New(reason), nil
@@ -71,6 +88,7 @@ func (r *run) findFault(ctx context.Context, age time.Duration, released []api.R
 			return reason, nil
 		}
 		if isLastLook {
+			r.unwatched = after.Silent
 			r.progress.say(describeFailures("requests", total(before), total(after)))
 			return r.failingCheck(ctx, released)
 		}
@@ -109,16 +127,13 @@ func (r *run) warnOfBlindPOPs(sums api.Requests) {
 func (r *run) failingCheck(ctx context.Context, suspects []api.ReleaseBackend) (reason string, err error) {
 	checkError := func(at api.BackendAtPOP) string { return at.CheckError }
 	for isSecond := false; ; isSecond = true {
-		var views []view
-		err := r.retry(ctx, func() (err error) {
-			views, err = r.look(ctx, suspects, true)
-			return err
-		})
+		views, err := r.check(ctx, suspects)
 		if err != nil {
 			return "", err
 		}
-		if len(views) == 0 && !isSecond {
-			return "the agents of the new backends have removed them", nil
+		gone := len(suspects) - len(views)
+		if isSecond && gone > 0 || 2*gone >= len(suspects) { // an autoscaler may remove a few
+			return "new backends are gone, because their agents have removed them", nil
 		}
 		failing := where(views, func(v view) bool { return v.first(checkError) != "" })
 		if len(failing) == 0 {
@@ -137,21 +152,37 @@ func (r *run) failingCheck(ctx context.Context, suspects []api.ReleaseBackend) (
 	}
 }
 
+var errNoWayBack = errors.New("the release stays, because no replaced backend passes its check")
+
 // takeBack returns to the backends that a switch has replaced, if one of them still works.
 func (r *run) takeBack(ctx context.Context, replaced []string) error {
 	old := where(living(r.latest.Idle), func(b api.ReleaseBackend) bool { return !b.Disabled && slices.Contains(replaced, b.ID) })
-	views, err := r.look(ctx, old, true)
+	views, err := r.check(ctx, old)
 	if err != nil {
 		return fmt.Errorf("cannot take the release back: %w", err)
 	}
 	if !slices.ContainsFunc(views, view.works) {
-		return errors.New("the release stays, because no replaced backend passes its check")
+		return errNoWayBack
 	}
 	release, err := r.pop.SwitchRelease(ctx, r.App, api.Switch{From: ids(r.latest.Serving), To: ids(old), Back: true})
 	if err != nil {
-		return fmt.Errorf("cannot take the release back: %w", err)
+		return unconfirmedError{err}
 	}
 	r.latest = release
 	r.progress.say("the release is bad: switched back to " + list(ids(old)))
 	return nil
+}
+
+// unconfirmedError is the error of a switch back. The next look at the backends shows whether it was made.
+type unconfirmedError struct{ cause error }
+
+func (e unconfirmedError) Error() string { return "cannot take the release back: " + e.cause.Error() }
+
+// check lets all POPs check some backends now.
+func (r *run) check(ctx context.Context, backends []api.ReleaseBackend) (views []view, err error) {
+	err = r.retry(ctx, func() (err error) {
+		views, err = r.look(ctx, backends, true)
+		return err
+	})
+	return views, err
 }

@@ -48,7 +48,7 @@ func (c *Connections) backendAtPOPs(ctx context.Context, q api.ConnectionQuery) 
 		}
 	}
 	slices.SortFunc(list.POPs, func(a, b api.BackendAtPOP) int { return strings.Compare(a.POP, b.POP) })
-	list.Silent = silent
+	list.Silent = slices.Compact(slices.Sorted(slices.Values(slices.Concat(silent, pops.Missing)))) // this process has never heard the missing ones
 	return list
 }
 
