@@ -3,6 +3,7 @@ package mesh
 import (
 	"cmp"
 	"iter"
+	"reflect"
 	"slices"
 	"strings"
 
@@ -153,6 +154,9 @@ func (c Certs) withChanges(rows certRows) Certs {
 func parseChanges[T any](earlier, rows [][]any, parse func(row []any, i int) *T) map[string]*T {
 	changes, count := map[string]*T{}, 0
 	for removed, added := range RowChanges(earlier, rows) {
+		if reflect.DeepEqual(removed, added) { // the whole table was read again
+			continue
+		}
 		if _, isKnown := changes[keyOf(removed)]; removed != nil && !isKnown {
 			changes[keyOf(removed)] = nil
 		}

@@ -26,9 +26,10 @@ const OrderedPrefix = "acme "
 // List returns the certificates in use, and the problems of files and orders, for the status and the metrics.
 // It leaves out custom domains, also their files.
 func (c *Certificates) List() (all []api.Certificate) {
-	isOfDomain, mayBeDomain := map[string]bool{}, c.manager.DomainTest()
+	isOfDomain, isDomain := map[string]bool{}, c.manager.OnlyDomains()
 	for _, x := range c.Info() {
-		isOfDomain[x.File] = len(x.Names) == 1 && mayBeDomain(x.Names[0])
+		_, isOfAPI := c.apiNames.Load(strings.Join(x.Names, ","))
+		isOfDomain[x.File] = len(x.Names) == 1 && isDomain(x.Names[0]) && !isOfAPI
 		if !isOfDomain[x.File] {
 			all = append(all, api.Certificate{File: x.File, Names: x.Names, NotBefore: x.NotBefore, NotAfter: x.NotAfter})
 		}

@@ -16,6 +16,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -36,6 +37,7 @@ type Certificates struct {
 	authority *x509.CertPool // see TrustAuthority
 	mesh      *Mesh
 	manager   *acme.Manager
+	apiNames  sync.Map // the joined names of each certificate that the API has served
 }
 
 // Open reads the certificates in a directory, or none if dir is "". database is the path of the POP's database.
@@ -123,6 +125,9 @@ func (c *Certificates) ForAPI(client *tls.ClientHelloInfo) (*tls.Certificate, er
 		names = append(names, known.Names...)
 	}
 	cert, err := c.GetCertificate(client, names)
+	if cert != nil {
+		c.apiNames.Store(strings.Join(cert.Leaf.DNSNames, ","), true)
+	}
 	if err == nil && cert == nil {
 		err = fmt.Errorf("this POP has no certificate for %q: put one into EDGEPROXY_CERT_DIR, or add the name to a service with --cert acme", client.ServerName)
 	}

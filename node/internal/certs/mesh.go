@@ -64,6 +64,9 @@ func (m *Mesh) otherDirectories() (pops []string) {
 	return pops
 }
 
+// Snapshot implements acme.Mesh.
+func (m *Mesh) Snapshot() *mesh.Snapshot { return m.Router.Snapshot() }
+
 // Now implements acme.Mesh.
 func (m *Mesh) Now() time.Time { return m.Time() }
 

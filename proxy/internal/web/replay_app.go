@@ -33,8 +33,8 @@ func (x *outbound) shunsApp(app string) bool {
 // takes no replays from the router, or refuses the client.
 func (x *outbound) leaveRouter(app string, out *http.Request) error {
 	snap := x.server.cfg.Router.Snapshot()
-	if x.isQuestion { // a tenant's 200 would admit the client
-		return failure.Replay.Because(errors.New("a login server cannot name another app in " + replayHeader))
+	if x.isQuestion { // a tenant's 200 would admit the client, or allow the domain
+		return failure.Replay.Because(errors.New("a login server cannot name another app in " + replayHeader + ", nor can the path of --on-demand-tls"))
 	}
 	if block := dispatch.ReplayBlock(snap, x.route.App, app); block.Cause != "" {
 		return failure.Replay.Because(fmt.Errorf("%s names another app, but %s", replayHeader, logged(block.String())))

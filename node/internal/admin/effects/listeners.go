@@ -186,7 +186,8 @@ func (c *comparison) compareTLS(app string) {
 func (c *comparison) compareDomains(app string) {
 	old, now := c.Before.Service(app), c.After.Service(app)
 	if old.AsksForDomains() && now.OnDemandTLS == "" && now.ServesDomains() {
-		c.say(true, `app %s loses --on-demand-tls, so its custom domains work only until their certificates expire; to end them at once, remove its host "*"`, app)
+		c.say(true, `app %s loses --on-demand-tls, so its custom domains work only until their certificates expire, and routes `+
+			`with a host do not guard them; to end them at once, remove its host "*"`, app)
 	}
 }
 

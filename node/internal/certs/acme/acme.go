@@ -62,6 +62,8 @@ type Mesh interface {
 	// Picture returns the current state of the mesh. ok is false while this POP waits for other POPs. If
 	// the Snapshot is set then, its certificates are served, but nothing is written.
 	Picture() (p Picture, ok bool)
+	// Snapshot returns that of Picture, and costs much less.
+	Snapshot() *mesh.Snapshot
 	// Now returns the time of the mesh.
 	Now() time.Time
 	// Write writes rows, all of them or none.
@@ -88,6 +90,8 @@ type Change struct {
 	NewDomain    string               // gets a row with only its name, unless it has one; "": none
 	DeletedCerts []string             // ids
 	DeletedKeys  []mesh.CertKey       // of certificates that were replaced
+
+	unreadable []string // fingerprints of those DeletedKeys that this POP cannot decrypt
 }
 
 // delete adds the removal of a row and of its private keys.
@@ -133,14 +137,15 @@ type Manager struct {
 
 // onDemand has the parts of a Manager for custom domains.
 type onDemand struct {
-	asker       asker
-	demands     *demands
-	waiting     *semaphore.Weighted // handshakes
-	domainKeys  domainKeys
-	domainTasks taskSet // apart from those of services, so that they take none of their places or pauses
-	budget      budget
-	renewals    renewalFailures
-	domains     domainSet
+	asker        asker
+	demands      *demands
+	waiting      *semaphore.Weighted // handshakes
+	domainKeys   domainKeys
+	domainTasks  taskSet // apart from those of services, so that they take none of their places or pauses
+	budget       budget
+	renewalFault atomic.Value               // string: the result of domainSet.renewalFault
+	firstCerts   atomic.Pointer[mesh.Certs] // as this POP had them at its start
+	domains      domainSet
 }
 
 // New returns a Manager that orders nothing until Run. It puts the certificates into the store. If own is
@@ -162,9 +167,16 @@ func New(cfg Config, m Mesh, own Identity, store *certstore.Store, log zerolog.L
 // Load puts the certificates of the current rows into the store. Run does that every second. Load is
 // cheap if the rows have not changed.
 func (m *Manager) Load() {
-	if p, _ := m.mesh.Picture(); p.Snapshot != nil {
-		m.held.load(p.Snapshot, m.mesh.Now())
+	if snap := m.mesh.Snapshot(); snap != nil {
+		m.load(snap, m.mesh.Now())
 	}
+}
+
+func (m *Manager) load(snap *mesh.Snapshot, now time.Time) *heldState {
+	if m.firstCerts.Load() == nil {
+		m.firstCerts.CompareAndSwap(nil, new(snap.Certs))
+	}
+	return m.held.load(snap, now)
 }
 
 // Run keeps the certificates up to date until ctx ends.
@@ -192,7 +204,7 @@ func (m *Manager) step(ctx context.Context) {
 		return
 	}
 	now := m.mesh.Now()
-	state := m.held.load(p.Snapshot, now)
+	state := m.load(p.Snapshot, now)
 	if !ok {
 		return
 	}

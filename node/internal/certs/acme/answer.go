@@ -32,8 +32,8 @@ func (m *Manager) ChallengeCertificate(name string) *tls.Certificate {
 
 // findChallenge returns an open challenge from the newest rows, because an authority may ask before the next step.
 func (m *Manager) findChallenge(matches func(mesh.Challenge) bool) (_ mesh.Challenge, found bool) {
-	if p, _ := m.mesh.Picture(); p.Snapshot != nil {
-		for x := range p.Snapshot.Certs.Challenges() {
+	if snap := m.mesh.Snapshot(); snap != nil {
+		for x := range snap.Certs.Challenges() {
 			if matches(x) {
 				return x, true
 			}

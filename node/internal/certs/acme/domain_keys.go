@@ -32,11 +32,11 @@ type openedDomain struct {
 // DomainCertificate returns the valid certificate of a custom domain, or nil. If this POP lacks the key of a new
 // certificate, it returns the one before.
 func (m *Manager) DomainCertificate(name string) *tls.Certificate {
-	p, _ := m.mesh.Picture()
-	if p.Snapshot == nil {
+	snap := m.mesh.Snapshot()
+	if snap == nil {
 		return nil
 	}
-	row := p.Snapshot.Certs.Get(name)
+	row := snap.Certs.Get(name)
 	if row == nil {
 		return nil
 	}
@@ -45,7 +45,7 @@ func (m *Manager) DomainCertificate(name string) *tls.Certificate {
 	d := keys.opened[name]
 	keys.mu.Unlock()
 	if d.chain != row.Chain {
-		if c, ok := m.openDomain(m.held.sealedCert(row.Chain, p.Snapshot.Certs)); ok {
+		if c, ok := m.openDomain(m.held.sealedCert(row.Chain, snap.Certs)); ok {
 			d = openedDomain{row.Chain, &tls.Certificate{Certificate: c.cert.Certificate, PrivateKey: c.cert.PrivateKey}, c.leaf.NotAfter} // without the large Leaf
 			keys.mu.Lock()
 			keys.opened[name] = d

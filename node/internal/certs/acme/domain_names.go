@@ -3,6 +3,7 @@ package acme
 import (
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
@@ -28,15 +29,20 @@ const maxDomains = 10_000
 type serviceNames struct {
 	apps       map[string]string // by name or wildcard, without "*"
 	sites      []*mesh.Service   // that ask their apps for custom domains
-	registered map[string]string // an app for each registered domain in which services order certificates; empty without sites
+	registered map[string]bool   // the registered domains in which services order certificates; empty without sites
+
+	servesAnyFile bool // a service with certificates from files takes every name
 }
 
 func newServiceNames(services []mesh.Service) *serviceNames {
-	n := &serviceNames{apps: map[string]string{}, registered: map[string]string{}}
+	n := &serviceNames{apps: map[string]string{}, registered: map[string]bool{}}
 	for i := range services {
 		s := &services[i]
 		if s.AsksForDomains() && len(s.Listen) > 0 {
 			n.sites = append(n.sites, s)
+		}
+		if s.Mode == mesh.TLSTerminate && s.Cert == "" && slices.Contains(s.SNI, "*") {
+			n.servesAnyFile = true
 		}
 		for _, name := range s.SNI {
 			n.apps[name] = s.App
@@ -47,7 +53,7 @@ func newServiceNames(services []mesh.Service) *serviceNames {
 		for _, name := range services[i].SNI {
 			domain, err := publicsuffix.EffectiveTLDPlusOne(name)
 			if err == nil && services[i].Cert == mesh.SourceACME {
-				n.registered[domain] = services[i].App
+				n.registered[domain] = true
 			}
 		}
 	}
@@ -81,9 +87,9 @@ func (n *serviceNames) refusal(name string) string {
 	case !isName || err != nil:
 		return "this is not a domain name such as shop.example.org"
 	case n.appOf(name) != "":
-		return "this name belongs to the service " + n.appOf(name)
-	case n.registered[registered] != "":
-		return fmt.Sprintf("this name is in %s, which belongs to the service %s; only a service can have it, by its name or a wildcard", registered, n.registered[registered])
+		return "this name is reserved, because a service has it"
+	case n.registered[registered]:
+		return fmt.Sprintf("this name is reserved: the services have hosts in %s, so only a service can have a name there", registered)
 	}
 	return ""
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -28,7 +29,7 @@ func (m *Manager) orderDomain(ctx context.Context, needed neededCert, row mesh.C
 	if p.Snapshot == nil {
 		return
 	}
-	askCtx, cancel := context.WithTimeout(ctx, questionTimeout)
+	askCtx, cancel := context.WithTimeout(ctx, turnTime/2) // the next POP's turn must not come before the row shows the order
 	defer cancel()
 	v := m.asker.askAll(askCtx, m.held.load(p.Snapshot, m.mesh.Now()).names.sites, row.Names[0])
 
@@ -37,14 +38,15 @@ func (m *Manager) orderDomain(ctx context.Context, needed neededCert, row mesh.C
 		return
 	}
 	latest, now := p.Snapshot.Certs.Get(row.Names...), m.mesh.Now()
-	if isOvertaken := latest == nil || latest.Chain != row.Chain || latest.Started.After(row.Started); isOvertaken {
+	isOvertaken := latest == nil || latest.Chain != row.Chain || latest.Started.After(row.Started)
+	if isOvertaken {
 		return
 	}
 	if v.decision == refused {
 		_ = m.write(ctx, p.afterRefusal(*latest, current, v.reason, m.cfg.Node, now)) // the next visit asks again
 		return
 	}
-	if !current.isValid(now) {
+	if m.isFirstOrder(row, current, now) {
 		if !m.budget.reserve(now) {
 			return
 		}
@@ -64,10 +66,15 @@ func (p *Picture) afterRefusal(row mesh.Cert, current heldCert, reason, self str
 	return Change{Certs: []mesh.Cert{row}, Orders: map[string]mesh.CertOrders{row.ID: row.Orders}}
 }
 
+// isFirstOrder reports whether the next order of a row may not count as a renewal at the configured authority.
+func (m *Manager) isFirstOrder(row mesh.Cert, current heldCert, now time.Time) bool {
+	return !current.isValid(now) || !m.isOwnIssuer(row, current)
+}
+
 // countOrder takes a new order of a custom domain from the budget, unless it is a trial or a renewal.
 func (x *order) countOrder(ca *authority) {
 	now := x.mesh.Now()
-	if x.needed.isDomain && ca.client.Directory == x.cfg.Directory && !x.current.isValid(now) {
+	if x.needed.isDomain && ca.client.Directory == x.cfg.Directory && x.isFirstOrder(x.row, x.current, now) {
 		x.budget.add(1, now)
 	}
 }
@@ -143,7 +150,7 @@ func (b *budget) shortFor(now time.Time) time.Duration {
 }
 
 // subtractEarlier takes the first orders that this POP has placed before its start, as far as the rows show them.
-func (b *budget) subtractEarlier(certs mesh.Certs, names *serviceNames, self string) {
+func (b *budget) subtractEarlier(certs mesh.Certs, names *serviceNames, self string, now time.Time) {
 	var times []time.Time
 	for row := range certs.All() {
 		switch {
@@ -156,43 +163,15 @@ func (b *budget) subtractEarlier(certs mesh.Certs, names *serviceNames, self str
 	}
 	slices.SortFunc(times, time.Time.Compare)
 	for _, at := range times {
-		b.add(1, at)
+		b.add(1, unlessFuture(at, now))
 	}
-}
-
-// renewalFailures counts the renewals of custom domains whose first attempt has failed. It is safe for concurrent use.
-type renewalFailures struct {
-	mu         sync.Mutex
-	inARow     int
-	lastReason string
-}
-
-// note records the result of a domain's order. before and after are its row.
-func (f *renewalFailures) note(before, after mesh.Cert) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	switch {
-	case after.Problem == "":
-		f.inARow = 0
-	case before.Chain != "" && before.Failures == 0: // further attempts would let one customer fill the count
-		f.inARow, f.lastReason = f.inARow+1, after.Problem
-	}
-}
-
-// fault returns a sentence if so many have failed that the customers are hardly to blame, and otherwise "".
-func (f *renewalFailures) fault() string {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.inARow < failuresToReport {
-		return ""
-	}
-	return fmt.Sprintf("the last %d renewals of custom domains have failed (%s)", failuresToReport, mesh.Shorten(f.lastReason, 300))
 }
 
 // dnsProblems are the types of problems that a wrong DNS record causes.
 var dnsProblems = []string{acme.ProblemTypeDNS, acme.ProblemTypeConnection, acme.ProblemTypeUnauthorized, acme.ProblemTypeTLS, acme.ProblemTypeIncorrectResponse}
 
-// forCustomer replaces the remedy for the failed check of a custom domain. The usual ones are for an operator.
+// forCustomer replaces the remedy for the failed order of a custom domain. The usual ones are for an operator, and one
+// has a link to the POP's account.
 func forCustomer(err error, siteHost string) error {
 	remedy := fmt.Sprintf("point the name at %s by a CNAME or ALIAS record, and remove its other A and AAAA records", siteHost)
 	problem, isProblem := errors.AsType[acme.Problem](err)
@@ -201,6 +180,8 @@ func forCustomer(err error, siteHost string) error {
 		return errors.New(checkTimeoutText + remedy)
 	case isProblem && slices.Contains(dnsProblems, problem.Type):
 		return errors.New(explainProblem(problem, remedy))
+	case isProblem && strings.Contains(problem.Detail, unpausePath):
+		return errors.New(`the certificate authority has paused this name after many failures; the log of the POP has a link that ends this`)
 	case isProblem && problem.Type == acme.ProblemTypeRejectedIdentifier:
 		return errors.New(explainProblem(problem, "use another name"))
 	}

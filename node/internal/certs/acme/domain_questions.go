@@ -17,7 +17,7 @@ import (
 
 const (
 	testMemory       = time.Minute // for which the result of a test with an impossible name holds
-	failuresToReport = 10          // in a row, of questions or of renewals
+	failuresToReport = 10          // questions in a row
 )
 
 // Apps sends requests to the apps of sites. It is safe for concurrent use.
@@ -98,7 +98,9 @@ func (a *asker) test(ctx context.Context, site *mesh.Service) verdict {
 			return known.test, nil
 		}
 		v := a.send(ctx, site, strings.ToLower(rand.Text())+".invalid")
-		a.update(site, func(s *askedSite) { s.test, s.testedAt = v, time.Now() })
+		if ctx.Err() == nil {
+			a.update(site, func(s *askedSite) { s.test, s.testedAt = v, time.Now() })
+		}
 		return v, nil
 	})
 	return v.(verdict)

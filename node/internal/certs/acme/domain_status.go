@@ -1,13 +1,16 @@
 package acme
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"golang.org/x/net/publicsuffix"
 )
 
 // This file tells operators and apps about custom domains.
@@ -15,6 +18,9 @@ import (
 const (
 	maxListedDomains = 100       // that fail
 	maxShortage      = time.Hour // of the budget, from which it is a fault
+
+	// The number of failed renewals in a row that is a fault is a tenth of the domains, within these bounds.
+	minFailedRenewals, maxFailedRenewals = 3, 10
 )
 
 // DomainSummary counts the custom domains of the mesh.
@@ -50,21 +56,23 @@ func (m *Manager) Domains() (sum DomainSummary) {
 	return sum
 }
 
-// stateFor returns state, or one with only the custom domain of this name if that has a row.
+// stateFor returns state with the custom domain of this name added, if that has a row.
 func (m *Manager) stateFor(name string, p Picture, state *heldState) *heldState {
 	row := p.Snapshot.Certs.Get(plainName(name))
-	isOfService := slices.ContainsFunc(state.needed, func(w neededCert) bool { return w.matches(name) })
-	if row == nil || isOfService || !state.names.isDomainRow(row) {
+	if row == nil || !state.names.isDomainRow(row) {
 		return state
 	}
-	only := &heldState{names: state.names, rows: []mesh.Cert{*row}, chains: map[string]heldCert{}}
-	if state.names.refusal(row.Names[0]) == "" {
-		only.setNeeded([]neededCert{state.names.neededDomain(row.Names[0])})
+	next := &heldState{names: state.names, rows: append(slices.Clip(state.rows), *row), chains: maps.Clone(state.chains)}
+	needed := slices.Clip(state.needed)
+	isOfService := slices.ContainsFunc(needed, func(w neededCert) bool { return w.matches(name) }) // an app can have such a name
+	if !isOfService && state.names.refusal(row.Names[0]) == "" {
+		needed = append(needed, state.names.neededDomain(row.Names[0]))
 	}
+	next.setNeeded(needed)
 	for _, chain := range []string{row.Chain, row.Orders.Previous} {
-		only.chains[chain], _ = m.openDomain(m.held.sealedCert(chain, p.Snapshot.Certs)) // List reports a missing key
+		next.chains[chain], _ = m.openDomain(m.held.sealedCert(chain, p.Snapshot.Certs)) // List reports a missing key
 	}
-	return only
+	return next
 }
 
 // ExplainDomain returns why a name that List does not know has no certificate. If ask is set, it asks the app, and orders
@@ -76,27 +84,27 @@ func (m *Manager) ExplainDomain(ctx context.Context, name string, ask bool) (s S
 	}
 	name = plainName(name)
 	s = Status{Names: []string{name}, Missing: []string{name}, IsDomain: true, Problem: state.names.refusal(name)}
+	firstVisit := fmt.Sprintf("its first visit orders one: point it at %s by a CNAME or ALIAS record, and open https://%s/", state.names.sites[0].Host(), name)
 	switch {
 	case s.Problem != "":
 	case state.isFull(p.Snapshot.Certs):
 		s.Problem = fmt.Sprintf("the limit of %d custom domains is reached", maxDomains)
-	case ask && m.demands.admit(netip.Addr{}):
-		s.Problem = m.asker.askAll(ctx, state.names.sites, name).reason
-		if s.Problem == "" {
-			s.Problem = fmt.Sprintf("the app allows this name, and its first visit orders the certificate: point the name at %s, and open https://%s/",
-				state.names.sites[0].Host(), name)
-		}
+	case !ask:
+		s.Problem = "this name has no certificate yet; if the app allows it, " + firstVisit
+	case !m.demands.admit(netip.Addr{}):
+		s.Problem = "this name has no certificate yet; the app has had too many questions in this second, so ask again"
 	default:
-		s.Problem = fmt.Sprintf("this name has had no visit since the app allows it: point it at %s by a CNAME or ALIAS record, and open https://%s/",
-			state.names.sites[0].Host(), name)
+		s.Problem = cmp.Or(m.asker.askAll(ctx, state.names.sites, name).reason, "the app allows this name, which has no certificate yet; "+firstVisit)
 	}
 	return s, true
 }
 
-// DomainTest returns a function that reports whether a site would ask its app about a name.
-func (m *Manager) DomainTest() func(name string) bool {
+// OnlyDomains returns a function that reports whether a certificate file for one name can serve only as that of a custom domain.
+func (m *Manager) OnlyDomains() func(name string) bool {
 	_, state, err := m.readRows()
-	return func(name string) bool { return err == nil && state.names.refusal(name) == "" }
+	return func(name string) bool {
+		return err == nil && !state.names.servesAnyFile && state.names.refusal(name) == ""
+	}
 }
 
 // DomainFault is a fault that concerns all custom domains of a site.
@@ -119,7 +127,8 @@ func (m *Manager) DomainFaults() (all []DomainFault) {
 		add(site, "question", m.asker.fault(site))
 	}
 	first := state.names.sites[0]
-	add(first, "renewals", m.renewals.fault())
+	renewals, _ := m.renewalFault.Load().(string)
+	add(first, "renewals", renewals)
 	if state.isFull(p.Snapshot.Certs) {
 		add(first, "limit", fmt.Sprintf("the mesh has reached its limit of %d custom domains, so no further one gets a certificate", maxDomains))
 	}
@@ -127,6 +136,35 @@ func (m *Manager) DomainFaults() (all []DomainFault) {
 		add(first, "budget", "new custom domains have been waiting for over an hour, because each POP orders only one of them a minute")
 	}
 	return all
+}
+
+// renewalFault returns a sentence if so many renewals have failed since the last certificate was issued that the customers
+// are hardly to blame, and otherwise "". A refusal of the app counts too, because a deploy may have moved its path.
+// The names of one registered domain count once. A small mesh needs fewer failures, because its renewals are rare.
+func (s *domainSet) renewalFault() string {
+	var lastSuccess time.Time
+	var failing []*mesh.Cert
+	for _, d := range s.byID {
+		switch row := d.row; {
+		case row.Chain == "":
+		case row.Problem != "":
+			failing = append(failing, row)
+		case row.Ended.After(lastSuccess):
+			lastSuccess = row.Ended
+		}
+	}
+	customers, latest := map[string]bool{}, &mesh.Cert{}
+	for _, row := range failing {
+		if failsSince := earliest(row.Renew, row.Ended); failsSince.After(lastSuccess) {
+			registered, _ := publicsuffix.EffectiveTLDPlusOne(row.Names[0]) // all invalid names count once
+			customers[registered] = true
+			latest = slices.MaxFunc([]*mesh.Cert{latest, row}, func(a, b *mesh.Cert) int { return a.Ended.Compare(b.Ended) })
+		}
+	}
+	if len(customers) < min(max(len(s.byID)/10, minFailedRenewals), maxFailedRenewals) {
+		return ""
+	}
+	return fmt.Sprintf("the last renewals of custom domains have all failed, for %d different customers (%s)", len(customers), mesh.Shorten(latest.Problem, 300))
 }
 
 // isFull reports whether the mesh has as many custom domains as it may.

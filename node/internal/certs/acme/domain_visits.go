@@ -50,9 +50,12 @@ type lostChain struct {
 // stepDomains does what is due for custom domains. It returns the tasks that need the network.
 func (m *Manager) stepDomains(ctx context.Context, p Picture, names *serviceNames, running map[string]bool, now time.Time) []task {
 	if m.domains.names == nil {
-		m.budget.subtractEarlier(p.Snapshot.Certs, names, m.cfg.Node)
+		m.budget.subtractEarlier(p.Snapshot.Certs, names, m.cfg.Node, now)
+		m.domains.noteLost(*m.firstCerts.Swap(&mesh.Certs{}), p.Snapshot.Certs, names, now) // by the first merge
 	}
-	m.followRows(p, names, now)
+	if m.followRows(p, names, now) {
+		m.renewalFault.Store(m.domains.renewalFault())
+	}
 	if m.restoreChains(ctx, p, now) {
 		return nil // the snapshot lacks these certificates
 	}
@@ -78,13 +81,12 @@ func (m *Manager) stepDomains(ctx context.Context, p Picture, names *serviceName
 	return due
 }
 
-// followRows updates the set with the rows, services and POPs of a step.
-func (m *Manager) followRows(p Picture, names *serviceNames, now time.Time) {
+// followRows updates the set with the rows, services and POPs of a step. It reports whether a row has changed.
+func (m *Manager) followRows(p Picture, names *serviceNames, now time.Time) (hasChanged bool) {
 	s, certs := &m.domains, p.Snapshot.Certs
+	s.noteLost(s.certs, certs, names, now)
 	for old, row := range certs.Since(s.certs) {
-		if old != nil && old.Chain != "" && (row == nil || row.Chain == "") && names.isDomainRow(old) {
-			s.lost[old.ID] = lostChain{*old, now}
-		}
+		hasChanged = true
 		if row != nil && names.isDomainRow(row) {
 			s.put(row)
 		} else {
@@ -113,6 +115,17 @@ func (m *Manager) followRows(p Picture, names *serviceNames, now time.Time) {
 		}
 	}
 	s.certs, s.names, s.pops = certs, names, pops
+	return hasChanged
+}
+
+// noteLost remembers the domains that have lost their certificates since an earlier snapshot.
+func (s *domainSet) noteLost(earlier, certs mesh.Certs, names *serviceNames, now time.Time) {
+	for old, row := range certs.Since(earlier) {
+		hasChain := row != nil && row.Chain != ""
+		if old != nil && old.Chain != "" && !hasChain && names.isDomainRow(old) {
+			s.lost[old.ID] = lostChain{*old, now}
+		}
+	}
 }
 
 func (s *domainSet) put(row *mesh.Cert) {
@@ -179,11 +192,15 @@ func (m *Manager) visit(p Picture, d *domain, change *Change, now time.Time) (t 
 		delete(s.byKey, d.key)
 		d.key, s.byKey[current.key] = current.key, d
 	}
+	if m.deletedCopies[current.key] { // the new copy may be unreadable too
+		current, _ = m.openDomain(current)
+	}
 	isValid, isWanted := current.isValid(now), s.names.refusal(row.Names[0]) == ""
 	if isValid {
 		m.shareDomainKey(p, current, change.Keys)
 	}
-	if isObsolete := !isValid && (!isWanted || row.Failures >= maxDomainFailures); isObsolete {
+	isGivenUp := !isWanted || row.Failures >= maxDomainFailures
+	if !isValid && isGivenUp {
 		d.visitAt = now.Add(time.Minute)
 		if p.isResponsible(m.cfg.Node, row) && !p.isRunning(row, now) {
 			change.delete(p, row)
@@ -199,7 +216,7 @@ func (m *Manager) visit(p Picture, d *domain, change *Change, now time.Time) (t 
 	}
 	t, isDue = m.dueTask(p, s.names.neededDomain(row.Names[0]), row, current, &d.watch, now)
 	d.visitAt = m.nextVisit(p, d, current, now)
-	if !d.dueSince.IsZero() && !isValid && !m.budget.admits(now) {
+	if !d.dueSince.IsZero() && m.isFirstOrder(row, current, now) && !m.budget.admits(now) {
 		d.visitAt = m.budget.nextOrder()
 		return t, false
 	}

@@ -29,12 +29,15 @@ const (
 // Demand starts to get a certificate for a name that a client of a site has asked for, if the app allows it. The
 // result is closed when the name has its row, or gets none. ctx must outlast the handshake.
 func (m *Manager) Demand(ctx context.Context, site *mesh.Service, name string, client netip.Addr) <-chan struct{} {
-	p, ok := m.mesh.Picture()
-	if !ok || p.Snapshot.Certs.Get(name) != nil {
+	snap := m.mesh.Snapshot()
+	if snap == nil || snap.Certs.Get(name) != nil {
 		return decided
 	}
-	state := m.held.load(p.Snapshot, m.mesh.Now())
-	if state.names.refusal(name) != "" || state.isFull(p.Snapshot.Certs) {
+	state := m.held.load(snap, m.mesh.Now())
+	if state.names.refusal(name) != "" || state.isFull(snap.Certs) {
+		return decided
+	}
+	if _, isSynced := m.mesh.Picture(); !isSynced { // the row may be on its way
 		return decided
 	}
 	return m.demands.start(name, client, func() {
@@ -75,21 +78,22 @@ func (m *Manager) AwaitDomain(ctx context.Context, site *mesh.Service, name stri
 
 // isOnItsWay reports whether a domain has a certificate, whose key may still have to arrive, or a first order that is not paused.
 func (m *Manager) isOnItsWay(name string) bool {
-	p, _ := m.mesh.Picture()
-	if p.Snapshot == nil {
+	snap := m.mesh.Snapshot()
+	if snap == nil {
 		return false
 	}
-	row, now := p.Snapshot.Certs.Get(name), m.mesh.Now()
+	row, now := snap.Certs.Get(name), m.mesh.Now()
 	if row == nil {
 		return false
 	}
 	if leaf, err := parseLeaf(row.Chain); err == nil && now.Before(leaf.NotAfter) {
 		return true
 	}
-	if row.Failures > 0 || m.held.load(p.Snapshot, now).names.refusal(name) != "" {
+	if row.Failures > 0 || m.held.load(snap, now).names.refusal(name) != "" {
 		return false
 	}
 	isPaused := m.budget.nextOrder().After(now) || m.tasks.isPaused(now) || m.domainTasks.isPaused(now)
+	p, _ := m.mesh.Picture()
 	return p.isRunning(*row, now) || !isPaused
 }
 

@@ -79,6 +79,11 @@ func (m *memory) Picture() (Picture, bool) {
 	return Picture{Snapshot: s, Keys: m.keys, Alive: m.alive, WithDNS: m.withDNS, Away: m.away, HTTP: m.http, MixedDirectories: mixed}, true
 }
 
+func (m *memory) Snapshot() *mesh.Snapshot {
+	p, _ := m.Picture()
+	return p.Snapshot
+}
+
 func (m *memory) Write(_ context.Context, c Change) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -51,6 +51,7 @@ func (m *Manager) addCopies(p Picture, c heldCert, pops []string, into map[mesh.
 func (m *Manager) deleteOwnCopy(key string, change *Change) {
 	if !m.deletedCopies[key] {
 		change.DeletedKeys = append(change.DeletedKeys, mesh.CertKey{Key: key, POP: m.cfg.Node})
+		change.unreadable = append(change.unreadable, key)
 	}
 }
 
@@ -62,8 +63,8 @@ func (m *Manager) writeKeys(ctx context.Context, change Change) bool {
 	if m.write(ctx, change) != nil {
 		return false
 	}
-	for _, k := range change.DeletedKeys {
-		m.deletedCopies[k.Key] = true
+	for _, key := range change.unreadable {
+		m.deletedCopies[key] = true
 	}
 	return true
 }

@@ -58,7 +58,7 @@ func (m *Manager) List(name string) (all []Status) {
 			s.Step = p.checkStep(row) + describeChallenges(row.Challenges)
 		case p.isRunning(row, now):
 			s.Step = "POP " + row.POP + " orders the certificate"
-		case !now.Before(next) && needed.isDomain && !current.isValid(now) && m.budget.nextOrder().After(now):
+		case !now.Before(next) && needed.isDomain && m.isFirstOrder(row, current, now) && m.budget.nextOrder().After(now):
 			s.Step = "waiting for its turn, because the certificate authority limits the number of new certificates"
 		case !now.Before(next):
 			s.Step = "waiting for a POP to order the certificate"

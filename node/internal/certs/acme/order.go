@@ -15,7 +15,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/internal/loops"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/mholt/acmez/v3"
-	"github.com/rs/zerolog"
 )
 
 // staging maps the directory of an authority to its directory for trial orders, which do not count
@@ -102,7 +101,7 @@ func (x *order) trial(ctx context.Context) {
 		return
 	}
 	timeout := trialTimeout
-	if x.usesProvider(x.row) {
+	if x.usesProvider(x.row) && !x.needed.isDomain {
 		if x.row.Failures == 0 {
 			return // an operator would wait twice for the records
 		}
@@ -242,15 +241,10 @@ func (x *order) result(ctx context.Context, issued issuedCert, err error) Change
 	} else {
 		row.Failures++
 		row.Orders.RetryAfter = x.retryAfter
-		level := zerolog.ErrorLevel
-		if x.needed.isDomain { // the customer has to act
-			level = zerolog.InfoLevel
-		}
-		x.log.WithLevel(level).Strs("names", row.Names).Str("reason", row.Problem).
-			Dur("retry_ms", max(retryPause(row.Failures), x.retryAfter.Sub(row.Ended))).Msg("certificate order failed")
 	}
-	if x.needed.isDomain {
-		x.renewals.note(x.row, row)
+	if row.Problem != "" && !x.needed.isDomain { // that of a domain is for its customer to mend
+		x.log.Error().Strs("names", row.Names).Str("reason", row.Problem).
+			Dur("retry_ms", max(retryPause(row.Failures), x.retryAfter.Sub(row.Ended))).Msg("certificate order failed")
 	}
 	change.Certs, change.Orders = []mesh.Cert{row}, map[string]mesh.CertOrders{row.ID: row.Orders}
 	return change

@@ -34,6 +34,7 @@ var remedies = map[string]string{
 
 const (
 	bindingRemedy = "set acme_eab_key_id and acme_eab_key to the values from your account at this certificate authority"
+	unpausePath   = "/unpause" // of the link by which Let's Encrypt lets an account order a name again
 	unpauseRemedy = `open that link, and then run "edgeproxy cert renew"`
 )
 
@@ -51,11 +52,7 @@ func (x *order) problem(row mesh.Cert, err error) string {
 			continue
 		}
 		failed = append(failed, name)
-		cause := x.failed[name]
-		if x.needed.isDomain {
-			cause = forCustomer(cause, x.needed.siteHost)
-		}
-		reason := x.cfg.reason(cause)
+		reason := x.reason(x.failed[name])
 		if !slices.Contains(words(reason), name) {
 			reason = name + ": " + reason
 		}
@@ -68,12 +65,21 @@ func (x *order) problem(row mesh.Cert, err error) string {
 		reasons = slices.Insert(slices.Compact(reasons), 0, mesh.Shorten(strings.Join(failed, ", "), maxProblem/2)+" have failed")
 	}
 	if err != nil && !errors.Is(err, errNothingNew) {
-		reasons = slices.Insert(reasons, 0, x.cfg.reason(err))
+		reasons = slices.Insert(reasons, 0, x.reason(err))
 	}
 	if roomIn(row) < 0 {
 		reasons = slices.Insert(reasons, 0, errRowFull.Error())
 	}
 	return mesh.Shorten(strings.Join(reasons, "; "), maxProblem)
+}
+
+// reason explains an error for the row. That of a custom domain is for its owner, so the log gets what that leaves out.
+func (x *order) reason(err error) string {
+	if x.needed.isDomain {
+		x.log.Info().Strs("names", x.row.Names).Str("reason", x.cfg.reason(err)).Msg("the certificate authority has not issued the certificate of a custom domain")
+		err = forCustomer(err, x.needed.siteHost)
+	}
+	return x.cfg.reason(err)
 }
 
 // explain returns the reason of a refusal and what to do about it. The text can have secrets, so use Config.reason.
@@ -82,7 +88,7 @@ func explain(err error) string {
 		if _, ofAccount := errors.AsType[accountError](err); ofAccount && problem.Type == acme.ProblemTypeUnauthorized {
 			return explainProblem(problem, bindingRemedy)
 		}
-		if strings.Contains(problem.Detail, "/unpause") { // its type is rateLimited, but waiting does not end it
+		if strings.Contains(problem.Detail, unpausePath) { // its type is rateLimited, but waiting does not end it
 			return explainProblem(problem, unpauseRemedy)
 		}
 		return explainProblem(problem, remedies[problem.Type[strings.LastIndexByte(problem.Type, ':')+1:]])

@@ -56,7 +56,7 @@ func (m *Manager) dueTask(p Picture, needed neededCert, row mesh.Cert, current h
 	replace := replaceTime(row, current, m.unusableTime(p, row, current, w, now))
 	runsElsewhere := row.POP != m.cfg.Node && p.isRunning(row, now)
 	track(&w.dueSince, !runsElsewhere && !now.Before(nextOrder(row, current, replace, now)), now)
-	failsWithProvider := row.Failures > 0 && m.usesProvider(row) // a restart of this POP may have removed the cause
+	failsWithProvider := row.Failures > 0 && !needed.isDomain && m.usesProvider(row) // a restart of this POP may have removed the cause
 	switch {
 	case runsElsewhere:
 	case !w.dueSince.IsZero():
@@ -108,9 +108,7 @@ func track(since *time.Time, holds bool, now time.Time) {
 // unusableTime returns the time from which a certificate has to be replaced because its private key is lost
 // or its authority is not the configured one. It returns zero if neither is the case.
 func (m *Manager) unusableTime(p Picture, row mesh.Cert, current heldCert, w *watch, now time.Time) time.Time {
-	directory := issuer(row, current.key)
-	isOwn := directory == "" || directory == m.cfg.Directory || directory == issuerName(m.cfg.Directory) // stored rows from before 1.1 have the full URL
-	track(&w.foreignSince, !isOwn && !p.MixedDirectories, now)
+	track(&w.foreignSince, !m.isOwnIssuer(row, current) && !p.MixedDirectories, now)
 	track(&w.keylessSince, current.lacksKey(), now)
 	switch {
 	case !w.foreignSince.IsZero():
@@ -121,6 +119,12 @@ func (m *Manager) unusableTime(p Picture, row mesh.Cert, current heldCert, w *wa
 		return w.keylessSince.Add(keyTimeout)
 	}
 	return w.keylessSince.Add(settleTime)
+}
+
+// isOwnIssuer reports whether a certificate is from the configured authority, or from an unknown one.
+func (m *Manager) isOwnIssuer(row mesh.Cert, current heldCert) bool {
+	directory := issuer(row, current.key)
+	return directory == "" || directory == m.cfg.Directory || directory == issuerName(m.cfg.Directory) // stored rows from before 1.1 have the full URL
 }
 
 // upkeep returns what this POP has to do between the orders of a row, or nil, and when it last did that. Customers
