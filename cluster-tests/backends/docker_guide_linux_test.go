@@ -51,7 +51,7 @@ func newComposeStage(t *testing.T, file string) *composeStage {
 	release := filepath.Join(harness.RepoRoot, "deploy/package")
 	harness.MustRunTool(t, "cp", release+"/Dockerfile", release+"/data.tar", harness.RepoRoot+"/LICENSE", harness.RepoRoot+"/NOTICE", s.dir)
 	s.run("docker build -q . -t " + regexp.MustCompile(`edgeproxy:\S+`).FindString(file))
-	s.importApp("one")
+	s.importApp("my-app", "-http", "-id", "version-one")
 	return s
 }
 
@@ -60,14 +60,15 @@ func startComposeStage(t *testing.T) *composeStage {
 	wait := harness.TimeLimit(t, 13*time.Second)
 	settings := fmt.Sprintf("dns: 127.0.0.1\n    environment: { EDGEPROXY_BACKEND_WAIT_SECS: %.0f,", wait.Seconds())
 	s := newComposeStage(t, strings.Replace(guideBlock(t, "docker.md", "services:"), "environment: {", settings, 1))
-	s.run(`echo "TOKEN=$(./edgeproxy keygen)" >.env && docker compose up -d --scale web=3`)
+	s.run(`printf 'TOKEN=%s\nCOMPOSE_PROJECT_NAME=shop\n' "$(./edgeproxy keygen)" >.env && docker compose up -d --scale web=3`)
 	harness.Eventually(t, harness.StartupTimeout, func() error { _, err := s.try("docker compose exec -T pop /edgeproxy healthcheck"); return err })
 	s.run("docker compose exec -T pop /edgeproxy service add web --listen :8000 --mode tcp --http")
 	return s
 }
 
-func (s *composeStage) importApp(version string) {
-	s.run(`tar -c mock-backend | docker import -c 'ENTRYPOINT ["/mock-backend", "-http", "-port", "3000", "-id", "version-` + version + `"]' - my-app`)
+// importApp makes an image that runs mock-backend with some flags.
+func (s *composeStage) importApp(image string, flags ...string) {
+	s.run(`tar -c mock-backend | docker import -c 'ENTRYPOINT ["/mock-backend", "-port", "3000", "` + strings.Join(flags, `", "`) + `"]' - ` + image)
 }
 
 // try runs a script. Debian has Compose as a program of its own.
@@ -155,24 +156,47 @@ func (s *composeStage) expectNoReplica() {
 	})
 }
 
-// TestDockerGuide runs the Compose file and the release script of the guide, and then a restart with --spread,
-// the other kinds of network, and a POP that is not root.
+// releaseVersions runs the guide's script for a good version under load, and for one that passes its check but speaks no HTTP.
+func (s *composeStage) releaseVersions() {
+	app, script := guideBlock(s.t, "docker.md", "my-app:$VERSION"), guideBlock(s.t, "docker.md", "/edgeproxy deploy")
+	expectOnlyV2 := func() {
+		s.t.Helper()
+		if got := s.run("docker ps -a -f label=edgeproxy.app=web --format '{{.Image}} {{.State}}'"); got+"\n" != strings.Repeat("my-app:v2 running\n", 3) {
+			s.t.Fatalf("want three containers of v2, got:\n%s", got)
+		}
+		if err := s.ask(http.MethodGet, "version-two"); err != nil {
+			s.t.Fatal(err)
+		}
+	}
+	harness.Overwrite(s.t, s.dir+"/app.yaml", []byte(app))
+	s.importApp("my-app:v2", "-http", "-id", "version-two")
+	s.underLoad("set -- v2\n" + script)
+	expectOnlyV2()
+
+	harness.Overwrite(s.t, s.dir+"/app.yaml", []byte(strings.Replace(app, "http path=/health", "tcp", 1)))
+	s.importApp("my-app:v3", "-tcp")
+	stop := s.startClients(http.MethodPost, "") // any response will do
+	out := s.run("exec 2>&1; (set -- v3\n" + script + `); echo "exit code $?"`)
+	stop()
+	harness.ExpectWords(s.t, out, "the release was taken back", "exit code 1")
+	expectOnlyV2()
+}
+
+// TestDockerGuide runs the Compose file of the guide, restarts of the agent, the POP and replicas, and the release script.
+// Then it tries the other kinds of network, and a POP that is not root.
 func TestDockerGuide(t *testing.T) {
-	needs.Declare(t, needs.Root, needs.Docker, needs.Stopwatch, needs.Debian("docker-compose"))
+	needs.Declare(t, needs.Root, needs.Docker, needs.Stopwatch, needs.Debian("docker-compose", "jq"))
 	s := startComposeStage(t)
 	s.expect("version-one")
-	s.importApp("two")
-	s.underLoad(guideBlock(t, "docker.md", "--no-recreate"))
-	if err := s.ask(http.MethodGet, "version-two"); err != nil {
-		t.Error(err)
-	}
-	s.underLoad(`agent=$(docker compose ps -q agent); docker kill -s HUP $agent; docker wait $agent; docker start $agent
-		until [ $(docker logs $agent 2>&1 | grep -c '"backend registered"') -ge 9 ]; do sleep 0.2; done`)
+	s.underLoad(`agent=$(docker compose ps -q agent)
+		await() { until [ $(docker logs $agent 2>&1 | grep -c '"backend registered"') -ge $1 ]; do sleep 0.2; done; }
+		await 3; docker kill -s HUP $agent; docker wait $agent; docker start $agent; await 6`)
 	s.run("docker compose restart pop")
-	s.expect("version-two")
-	s.restartReplicas("version-two")
+	s.expect("version-one")
+	s.restartReplicas("version-one")
+	s.releaseVersions()
 
-	s.run("docker compose rm -sf web")
+	s.run("docker ps -q -f label=edgeproxy.app=web | xargs docker stop | xargs docker rm")
 	s.expectNoReplica()
 	network := s.run(`docker network ls --format '{{.Name}}' | grep _default`)
 	const run = "docker run -d --name app -l edgeproxy.app=web -l edgeproxy.port=3000 "

@@ -37,6 +37,7 @@ type guide struct {
 	joins    bool   // the page has the commands by which they join
 
 	pair bool // the page has only eu and us, and prepare lets them join
+	ci   bool // the page has a further machine, ci, which runs a pipeline and no POP
 }
 
 // guides are the pages in docs that are not in docs/guides, or need more than the zero value.
@@ -44,6 +45,7 @@ var guides = map[string]guide{
 	"guides/install.md":         {fresh: true},
 	"guides/from-nginx.md":      {fresh: true, image: needs.WebMachineImage, prepare: (*guideStage).serveWithNginx, check: (*guideStage).removeCertbot},
 	"guides/php.md":             {image: needs.WebMachineImage},
+	"guides/git.md":             {prepare: func(s *guideStage) { s.startMock("eu", 3001) }},
 	"guides/routes.md":          {prepare: func(s *guideStage) { s.startMock("eu", 4000) }},
 	"reference/files.md":        {image: needs.WebMachineImage},
 	"reference/nginx-apache.md": {image: needs.WebMachineImage, prepare: (*guideStage).configureWebServers, check: (*guideStage).checkWebServers},
@@ -52,7 +54,7 @@ var guides = map[string]guide{
 	"../README.md":         {joins: true, fresh: true, section: readmeSection, prepare: (*guideStage).exposeInTerminal, check: (*guideStage).checkReadme},
 	"guides/first-mesh.md": {joins: true},
 	"guides/web-app.md":    {joins: true, fresh: true, image: needs.WebMachineImage, prepare: (*guideStage).installDjango, check: (*guideStage).logInToDjango},
-	"guides/deploy.md":     {meshFrom: "On several machines", prepare: (*guideStage).startNextVersions, check: (*guideStage).tryCanaryInBrowser},
+	"guides/canary.md":     {meshFrom: "Restart several machines in turn", prepare: (*guideStage).startNextVersions, check: (*guideStage).tryCanaryInBrowser},
 	"guides/operate.md":    {meshFrom: "Take a machine out for an hour"},
 	"guides/upgrade.md":    {meshFrom: "On several machines"},
 	"guides/nat.md":        {mesh: true},
@@ -60,6 +62,8 @@ var guides = map[string]guide{
 	"guides/postgresql.md": {mesh: true, prepare: (*guideStage).startPatroniAPI},
 	"guides/sleep.md":      {pair: true, fresh: true, prepare: (*guideStage).prepareSleeper, check: (*guideStage).checkSleeper},
 	"guides/wireguard.md":  {mesh: true},
+	deployGuide: {meshFrom: "On several machines", ci: true, image: needs.WebMachineImage,
+		prepare: (*guideStage).prepareDeploys, check: (*guideStage).checkDeploys},
 }
 
 // machineCount returns how many of guideMachines the page needs.
@@ -91,12 +95,12 @@ var guideMachines = []struct{ name, addr string }{{"eu", "203.0.113.10"}, {"us",
 // TestGuides runs the commands in the console blocks of every page in docs/guides, and of the other
 // guides, in order, as a user with sudo.
 //
-// The prompt names the machine: eu$, us$ or ap$; $ is eu. A command without output on the page must
+// The prompt names the machine: eu$, us$, ap$ or ci$; $ is eu. A command without output on the page must
 // succeed at once. One with output is repeated until it succeeds and prints each of these lines, in which
-// "..." and "…" match any text. Blocks of other languages, such as sh, are not run.
+// "..." and "…" match any text. An expose or a deploy is never repeated. Blocks of other languages, such as sh, are not run.
 // A command must print no warning that the page does not show.
 func TestGuides(t *testing.T) {
-	needs.Declare(t, needs.Root, needs.Systemd, needs.Debian("chromium", "sqlite3"))
+	needs.Declare(t, needs.Root, needs.Systemd, needs.Debian("chromium", "jq", "sqlite3"))
 	for page, g := range allGuides(t) {
 		t.Run(strings.TrimSuffix(filepath.Base(page), ".md"), func(t *testing.T) {
 			needs.Declare(t)
@@ -156,23 +160,28 @@ type guideStage struct {
 	addrs    *strings.Replacer // from the addresses in the manual to the real ones
 	roots    *x509.CertPool    // of the certificate authority
 	token    string            // the last join token that a command has printed
+	gateway  string            // this machine's address in the network of the others
 
-	mu    sync.Mutex
-	inDNS []netip.Addr // what the authority finds: eu, and the machines that have joined
+	mu     sync.Mutex
+	proofs map[string][]string // the TXT records at the DNS provider, by name
+	inDNS  []netip.Addr        // what the authority finds: eu, and the machines that have joined
 }
 
 func newGuideStage(t *testing.T, g guide) *guideStage {
 	t.Helper()
-	s := &guideStage{t: t, machines: map[string]*machine{}}
 	network, gateway := createNetwork(t)
+	s := &guideStage{t: t, machines: map[string]*machine{}, gateway: gateway, proofs: map[string][]string{}}
 	var replacements []string
 	for _, m := range guideMachines[:g.machineCount()] {
 		s.machines[m.name] = startMachine(t, cmp.Or(g.image, needs.MachineImage), network, m.name)
 		replacements = append(replacements, m.addr, s.machines[m.name].addr)
 	}
+	if g.ci {
+		s.machines["ci"] = startMachine(t, needs.MachineImage, network, "ci")
+	}
 	s.addrs = strings.NewReplacer(replacements...)
 	s.addToDNS(s.machines["eu"])
-	ca := &harness.CertAuthority{A: s.resolve}
+	ca := &harness.CertAuthority{A: s.resolve, TXT: s.proofsOf}
 	ca.StartFor(t, gateway, 80, 443)
 	s.roots = ca.Roots
 	serverRoot, err := os.ReadFile(ca.CAFile)
@@ -234,11 +243,11 @@ func (s *guideStage) startMock(machine string, port int) {
 	s.machines[machine].startListener(port, fmt.Sprint("/mnt/mock-backend -addr 127.0.0.1 -port ", port))
 }
 
-// startNextVersions starts the app at a second port, a fallback and a canary.
+// startNextVersions starts a canary and a fallback.
 func (s *guideStage) startNextVersions() {
 	// On a busy machine, the restart of the app can take longer than the default.
 	s.machines["eu"].run("echo 'backend_wait_secs: 30' >>/etc/edgeproxy/edgeproxy.yaml && systemctl reload edgeproxy")
-	for _, port := range []int{3001, 3002, 3003} {
+	for _, port := range []int{3002, 3003} {
 		s.startMock("eu", port)
 	}
 }
@@ -273,8 +282,7 @@ func (s *guideStage) run(steps []harness.GuideStep) {
 	for _, step := range steps {
 		s.t.Logf("%s: %s$ %s", step.Place, step.Machine, step.Command)
 		err := s.try(step)
-		waitsByItself := strings.Contains(step.Command, "edgeproxy expose")
-		if err != nil && len(step.Output) > 0 && !waitsByItself {
+		if err != nil && len(step.Output) > 0 && !waitsByItself.MatchString(step.Command) {
 			err = harness.WaitFor(time.Minute, func() error { return s.try(step) })
 		}
 		if err != nil {
@@ -286,7 +294,10 @@ func (s *guideStage) run(steps []harness.GuideStep) {
 	}
 }
 
-var joinToken = regexp.MustCompile(`EPX\d-\S+`)
+var (
+	joinToken     = regexp.MustCompile(`EPX\d-\S+`)
+	waitsByItself = regexp.MustCompile(`edgeproxy expose|edgeproxy deploy|deploy\.sh`)
+)
 
 // try runs a command once, and compares what it prints with the page.
 func (s *guideStage) try(step harness.GuideStep) error {
@@ -295,7 +306,11 @@ func (s *guideStage) try(step harness.GuideStep) error {
 		return fmt.Errorf("there is no machine %q", step.Machine)
 	}
 	command := joinToken.ReplaceAllLiteralString(s.addrs.Replace(step.Command), s.token)
-	out, err := harness.Docker("exec", "--user", "reader", "--workdir", "/home/reader", m.id, "bash", "-o", "pipefail", "-c", "exec 2>&1; "+command)
+	args := []string{"docker", "exec", "--user", "reader", "--workdir", "/home/reader"}
+	if step.Machine == "ci" {
+		args = append(args, "--env", "EDGEPROXY_API_TOKEN="+s.ciToken())
+	}
+	out, err := harness.RunTool(3*time.Minute, "", append(args, m.id, "bash", "-o", "pipefail", "-c", "exec 2>&1; "+command)...)
 	if err != nil {
 		return fmt.Errorf("%w\n%s", err, out)
 	}

@@ -56,9 +56,9 @@ func (s *guideStage) logInToDjango() {
 	}
 }
 
-// tryCanaryInBrowser begins another canary as the guide to deploys does, and reaches it through each POP by the guide's cookie.
+// tryCanaryInBrowser begins another canary as the guide to canaries does, and reaches it through each POP by the guide's cookie.
 func (s *guideStage) tryCanaryInBrowser() {
-	const page, reachesCanary = "guides/deploy.md", "document.readyState + ' ' + document.body.innerText.includes('Port: 3002')"
+	const page, reachesCanary = "guides/canary.md", "document.readyState + ' ' + document.body.innerText.includes('Port: 3002')"
 	s.run(harness.ReadSteps(s.t, page, "Try a new version yourself"))
 	for _, name := range []string{"eu", "us"} {
 		s.t.Run(name, func(t *testing.T) {
