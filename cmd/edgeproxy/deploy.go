@@ -98,7 +98,7 @@ func (t *target) findForDeploy(cmd *cobra.Command, app string) (*popClient, erro
 	}
 	err = pop.checkIdentity(cmd.Context(), func(ctx context.Context) (string, error) {
 		release, err := pop.AppRelease(ctx, app)
-		return release.POP, err
+		return release.POP, deploy.ExplainNotFound(err)
 	})
 	t.cli.warnOfHostAsApp(cmd, pop.Client)
 	if err != nil {

@@ -34,9 +34,12 @@ func (r *run) choose(ctx context.Context) ([]api.ReleaseBackend, error) {
 	if errors.Is(err, api.ErrExists) || errors.Is(err, api.ErrNotFound) {
 		return nil, fmt.Errorf("%w: %w", errOvertaken, err)
 	}
+	if errors.Is(err, api.ErrForbidden) {
+		err = errors.New("only an admin may name an address")
+	}
 	if err != nil {
 		return nil, fmt.Errorf("the app has no backend at port %d beside %s, and this command cannot add one: %w\n"+
-			"to add it yourself, run this once on that machine: edgeproxy backend add ID --app %s --addr HOST:%[1]d --drained",
+			"to add it, an admin runs this once on that machine: edgeproxy backend add ID --app %s --addr HOST:%[1]d --drained",
 			r.Port, list(s.twinless), err, r.App)
 	}
 	r.added = append(r.added, copies.Added...)

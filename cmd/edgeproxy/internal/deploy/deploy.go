@@ -102,6 +102,10 @@ func (r *run) deploy(ctx context.Context) (Outcome, error) {
 	var fault error // of a release that was taken back
 	if last != nil {
 		r.change = last.Change
+		if !r.isSwitching && r.Watch > 0 {
+			age := (time.Duration(last.Age) * time.Millisecond).Round(time.Second)
+			r.progress.say(fmt.Sprintf("looking at the deploy of %s ago (change %s), in case it was interrupted", age, last.Change))
+		}
 		if fault, err = r.watch(ctx, *last); err != nil {
 			return Unfinished, err
 		}
@@ -138,7 +142,7 @@ func (r *run) checkReleased() error {
 // returns nil if they have served for long, or without a switch.
 func (r *run) switchToNew(ctx context.Context) (*api.LastSwitch, error) {
 	if err := r.read(ctx); err != nil {
-		return nil, err
+		return nil, ExplainNotFound(err)
 	}
 	if !r.namesBackends() {
 		return r.latest.Switch, nil
@@ -158,6 +162,14 @@ func (r *run) switchToNew(ctx context.Context) (*api.LastSwitch, error) {
 			return nil, err
 		}
 	}
+}
+
+// ExplainNotFound adds the two causes of api.ErrNotFound to the error of api.Client.AppRelease.
+func ExplainNotFound(err error) error {
+	if errors.Is(err, api.ErrNotFound) {
+		return fmt.Errorf("%w\ncheck the name of the app, and that the POP runs version 3.0 or later", err)
+	}
+	return err
 }
 
 // hasLostRelease reports whether the agents have removed all backends of the last switch, and the flags name none that

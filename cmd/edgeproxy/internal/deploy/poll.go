@@ -49,7 +49,7 @@ func (r *run) retry(ctx context.Context, request func() error) error {
 
 // isLasting reports whether the same request would fail again.
 func isLasting(err error) bool {
-	isRefusal := errors.Is(err, api.ErrToken) || errors.Is(err, api.ErrExists) || errors.As(err, new(*mesh.FieldError))
+	isRefusal := errors.Is(err, api.ErrToken) || errors.Is(err, api.ErrForbidden) || errors.Is(err, api.ErrExists) || errors.As(err, new(*mesh.FieldError))
 	return isRefusal || errors.Is(err, errOvertaken) || errors.Is(err, errInterfered)
 }
 
