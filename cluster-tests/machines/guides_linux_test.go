@@ -144,6 +144,8 @@ func allGuides(t *testing.T) map[string]guide {
 	delete(all, "guides/workers.md")    // see TestWorkersGuide in ../webapps
 	delete(all, "guides/logins.md")     // see TestLoginsGuide in ../webapps
 	delete(all, "guides/rooms.md")      // see TestRoomsGuide in ../webapps
+
+	delete(all, "guides/custom-domains.md") // see TestCustomDomainsGuide in ../webapps
 	return all
 }
 
