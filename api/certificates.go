@@ -31,7 +31,7 @@ type CertificateState struct {
 // DomainCounts has the numbers of custom domains in the mesh.
 type DomainCounts struct {
 	Total   int `json:"total"`
-	Waiting int `json:"waiting"` // for their first order
+	Waiting int `json:"waiting"` // for their first order, or for one that an operator has asked for
 	Failing int `json:"failing"` // their last order has failed, or the app refuses them
 }
 

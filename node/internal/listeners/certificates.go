@@ -113,6 +113,6 @@ func OrderedNames(sni []string) (n int) {
 
 // TooManyNames returns what to say of a service that has more than MaxOrderedNames.
 func TooManyNames(sni []string) string {
-	return fmt.Sprintf("has %d names, but a certificate of Let's Encrypt takes %d; use a wildcard, or move names to a full copy of the service "+
-		"(a new service has none of its routes, passwords and client rules)", OrderedNames(sni), MaxOrderedNames)
+	return fmt.Sprintf("has %d names, but a certificate of Let's Encrypt takes %d; use a wildcard, --on-demand-tls for customers' domains, "+
+		"or move names to a full copy of the service (a new service has none of its routes, passwords and client rules)", OrderedNames(sni), MaxOrderedNames)
 }

@@ -30,7 +30,7 @@ func (s *Server) AskApp(ctx context.Context, service *mesh.Service, target strin
 		return 0, err
 	}
 	request := &http.Request{Method: http.MethodGet, Host: service.Host(), URL: parsed, RequestURI: target,
-		Header: http.Header{"User-Agent": {httpmsg.OwnUserAgent}}}
+		Header: http.Header{"User-Agent": {"edgeproxy"}}}
 	x := s.ownRequest(ctx, s.NewSite(*service), request)
 	defer x.client.cancel()
 	defer x.cancel(nil)

@@ -26,7 +26,7 @@ const (
 // DomainSummary counts the custom domains of the mesh.
 type DomainSummary struct {
 	Apps                    []string // of the sites; nil if there is none
-	Total, Waiting, Failing int      // a waiting one has neither a certificate nor a failed order
+	Total, Waiting, Failing int      // a waiting one needs its first order, or one that an operator has asked for
 	Failures                []Status // of the first failing ones, by name
 }
 
@@ -44,7 +44,7 @@ func (m *Manager) Domains() (sum DomainSummary) {
 		sum.Total++
 		if row.Problem != "" {
 			failing = append(failing, row.Names[0])
-		} else if row.Chain == "" {
+		} else if row.Chain == "" || isRequested(*row, m.mesh.Now()) {
 			sum.Waiting++
 		}
 	}
