@@ -13,7 +13,7 @@ import (
 const (
 	minFailures   = 5
 	minRise       = 0.05 // of the share of requests that fail
-	minDeviations = 5    // of a two-proportion z-test; high, because a watch tests many paths many times
+	minDeviations = 5    // standard deviations; high, because a watch tests many paths many times
 )
 
 // regression returns which requests fail after a switch that did not fail before it, or "".
@@ -35,7 +35,8 @@ func regression(before, after api.Requests) string {
 	return ""
 }
 
-// isWorse reports whether more requests fail than before, and not by chance.
+// isWorse reports whether more requests fail than before, and not by chance. It uses a G-test, because a z-test
+// takes a handful of failures for much rarer than they are.
 func isWorse(before, after requestlog.Sum) bool {
 	if after.Errors < minFailures {
 		return false
@@ -43,11 +44,20 @@ func isWorse(before, after requestlog.Sum) bool {
 	if before.Count == 0 {
 		return true
 	}
-	n, m := float64(before.Count), float64(after.Count)
-	rise := float64(after.Errors)/m - float64(before.Errors)/n
-	pooled := float64(before.Errors+after.Errors) / (n + m)
-	deviation := math.Sqrt(pooled * (1 - pooled) * (1/n + 1/m))
-	return rise >= minRise && rise >= minDeviations*deviation
+	rise := float64(after.Errors)/float64(after.Count) - float64(before.Errors)/float64(before.Count)
+	both := requestlog.Sum{Count: before.Count + after.Count, Errors: before.Errors + after.Errors}
+	g := 2 * (logLikelihood(before) + logLikelihood(after) - logLikelihood(both))
+	return rise >= minRise && g >= minDeviations*minDeviations
+}
+
+// logLikelihood returns the logarithm of the probability of the outcomes, if each request fails with their share.
+func logLikelihood(s requestlog.Sum) (sum float64) {
+	for _, n := range []int64{s.Errors, s.Count - s.Errors} {
+		if n > 0 {
+			sum += float64(n) * math.Log(float64(n)/float64(s.Count))
+		}
+	}
+	return sum
 }
 
 func total(r api.Requests) requestlog.Sum {
