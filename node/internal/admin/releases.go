@@ -207,5 +207,12 @@ func (r *Running) ReleaseBackend(ctx context.Context, app, id string, check bool
 			return api.Connections{}, err
 		}
 	}
-	return r.Parts.Connections.List(ctx, api.ConnectionQuery{Backend: id, AllPOPs: true, ByPOP: true, Check: check, AsReleased: check})
+	list, err := r.Parts.Connections.List(ctx, api.ConnectionQuery{Backend: id, AllPOPs: true, ByPOP: true, Check: check, AsReleased: check})
+	older := r.popsWithoutDeploys()
+	for i, at := range list.POPs {
+		if check && at.State == api.StateDraining && slices.Contains(older, at.POP) {
+			list.POPs[i].State = mesh.BackendUp // that POP cannot ignore a drain, so only its check counts
+		}
+	}
+	return list, err
 }
