@@ -81,15 +81,6 @@ func (c *Connections) backendHere(ctx context.Context, q api.ConnectionQuery) ap
 	// An old process learns of no drain, so each request in its queue may still go to the backend.
 	queuedInOlder := c.router.Waitlist().Older()[all[0].App]
 	at := api.BackendAtPOP{POP: c.self, Connections: queuedInOlder + c.countOwn(snap, q.Backend)}
-	for i, b := range all {
-		state := c.stateOf(snap, b)
-		if q.AsReleased && b.Draining {
-			state = c.stateWithoutDrain(snap, b)
-		}
-		if i == 0 || mesh.IsBetterState(state, at.State) {
-			at.State = state
-		}
-	}
 	if q.Check {
 		check := c.health.CheckNow
 		if q.AsReleased {
@@ -97,6 +88,18 @@ func (c *Connections) backendHere(ctx context.Context, q api.ConnectionQuery) ap
 		}
 		if err := checkAny(ctx, mesh.BackendsNamed(snap, q.Backend), check); err != nil {
 			at.CheckError = err.Error()
+		}
+	}
+	for i, b := range all {
+		state := c.stateOf(snap, b)
+		if q.AsReleased && b.Draining {
+			if at.CheckError == "" {
+				c.router.ForgetFailedClients(b.ID) // they were those of an earlier release
+			}
+			state = c.stateWithoutDrain(snap, b)
+		}
+		if i == 0 || mesh.IsBetterState(state, at.State) {
+			at.State = state
 		}
 	}
 	return at
