@@ -66,6 +66,7 @@ func unused(time.Duration) wake.Usage     { return wake.Usage{} }
 func TestWhichBackendsStart(t *testing.T) {
 	clients := func(n int64) []wake.Demand { return []wake.Demand{{App: "app", Clients: n}} }
 	three := []string{"ap1 asleep", "eu1 asleep", "us1 asleep"}
+	byName, byRegion := []wake.Demand{{App: "app", Backend: "ap1", Clients: 1}}, []wake.Demand{{App: "app", Region: "ap", Clients: 1}}
 	for name, c := range map[string]struct {
 		app   wake.App
 		lasts time.Duration
@@ -81,7 +82,9 @@ func TestWhichBackendsStart(t *testing.T) {
 		"one for a queue that lasts":      {wake.App{Backends: backends(1, "us1 awake", "eu1 asleep"), Demands: clients(1)}, 1500 * time.Millisecond, "eu1"},
 		"none beside one that starts":     {wake.App{Backends: backends(0, "us1 starting", "eu1 asleep"), Demands: clients(9)}, 29 * second, ""},
 		"one beside a start that lasts":   {wake.App{Backends: backends(0, "us1 starting", "eu1 asleep"), Demands: clients(9)}, 30 * second, "eu1"},
-		"never a drained one":             {wake.App{Backends: backends(1, "ap1 drained", "eu1 asleep"), Demands: clients(9)}, time.Minute, "eu1"},
+		"a drained one by its name":       {wake.App{Backends: backends(1, "ap1 drained", "eu1 asleep"), Demands: byName}, time.Minute, "ap1"},
+		"no drained one by its region":    {wake.App{Backends: backends(1, "ap1 drained"), Demands: byRegion}, time.Minute, ""},
+		"no drained one for any client":   {wake.App{Backends: backends(1, "ap1 drained", "eu1 asleep"), Demands: clients(9)}, time.Minute, "eu1"},
 		"only the instance of a replay":   {wake.App{Backends: backends(0, three...), Demands: []wake.Demand{{App: "app", Backend: "us1", Clients: 1}}}, time.Minute, "us1"},
 		"only in the region of a replay":  {wake.App{Backends: backends(0, three...), Demands: []wake.Demand{{App: "app", Region: "eu", Clients: 1}}}, time.Minute, "eu1"},
 		"one whose last start has failed": {wake.App{Backends: backends(0, "eu1 asleep: start failed (x)"), Demands: clients(1)}, 0, "eu1"},

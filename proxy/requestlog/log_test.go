@@ -94,7 +94,7 @@ func TestFilters(t *testing.T) {
 		for parameters, want := range map[string]int64{
 			"": 2, "id=" + strings.ToUpper(id): 1, "failed=true": 1, "status=5xx": 1, "status=5XX": 1, "status=200": 1, "status=404": 0, "app=web": 2, "app=api": 1,
 			"host=www.example.com": 1, "path=/api/café": 1, "path=/pi": 0, "client=203.0.113.0/24": 1, "client=2001:db8::1": 1, "backend=a": 1, "backend=b": 2,
-			"backend=b@fd00::1": 1, "backend=b@fd00::": 0,
+			"backend=b@fd00::1": 1, "backend=b@fd00::": 0, "own_app=web": 1, "own_app=web&failed=true": 0, "own_app=api": 1,
 			"slower=2s": 1, "slower=3s": 0, "since=10m": 1, "until=10m": 1, "around=2000-01-01T01:02:00%2B01:00": 1, "around=30m": 0, "since=2s&until=1s": 1,
 		} {
 			expectTotal(t, l, parameters, want)

@@ -97,6 +97,31 @@ func TestCause(t *testing.T) {
 	}
 }
 
+func TestDeployOfFewerBackendsIsNoLoss(t *testing.T) {
+	for name, c := range map[string]struct {
+		via               string
+		drained, warnings int
+	}{
+		"a deploy": {history.ViaDeploy, 4, 0}, "another command": {history.ViaCLI, 4, 1}, "a deploy after which none serves": {history.ViaDeploy, 5, 1},
+	} {
+		router, all, drain := newRouter(), backends(0), change("us:1", "backend_options", "draining", "b0", "b1", "b2", "b3")
+		drain.Author.Via = c.via
+		for _, row := range drain.Rows {
+			row.Cells[0].New = crdt.IntValue(1)
+		}
+		m := losses.New(router, refused{}, func(context.Context, time.Duration) ([]history.Change, error) { return []history.Change{drain}, nil })
+		m.Check(t.Context())
+		for i := range c.drained {
+			all[i].Draining = true
+		}
+		router.Update(&mesh.Snapshot{Backends: mesh.NewBackends(all...)}, time.Now())
+		m.Check(t.Context())
+		if got := m.Warnings(); len(got) != c.warnings {
+			t.Errorf("%s: %+v, want %d warnings", name, got, c.warnings)
+		}
+	}
+}
+
 // TestGreaterLoss: a warning stays if one more backend fails when its cause is too old to be looked
 // at again. A newer cause is added.
 func TestGreaterLoss(t *testing.T) {
