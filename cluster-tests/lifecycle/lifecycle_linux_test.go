@@ -32,6 +32,8 @@ var groups = map[string][]event{
 	"changes": {
 		{"options", changeEachOption},
 		{"service added and removed", addAndRemoveService},
+		{"release, and a kill during one", releaseAndKill},
+		{"two releases across a cut", releaseAcrossCut},
 		{"service removed while cut off", removeWhileCutOff},
 		{"restore while cut off", restoreWhileCutOff},
 	},
