@@ -13,6 +13,9 @@ import (
 	"github.com/rs/zerolog"
 )
 
+// noChecks panics if a backend is checked.
+type noChecks struct{ connections.Health }
+
 // TestLeftOutBackendAtPOP: --wait sees that such a backend is drained, with its connections, and never that it is up.
 func TestLeftOutBackendAtPOP(t *testing.T) {
 	snap := &mesh.Snapshot{Backends: mesh.NewBackends([]mesh.Backend{{ID: "drained", Healthy: true, Draining: true}, {ID: "enabled", Healthy: true}}...)}
@@ -20,7 +23,7 @@ func TestLeftOutBackendAtPOP(t *testing.T) {
 	router.Update(snap, time.Now())
 	router.Slots.Inherit("drained", 2)
 	router.Update(snap.Without(snap.Backends, func(*mesh.Backend) *mesh.FieldError { return &mesh.FieldError{Message: "no address"} }), time.Now())
-	c := connections.New("us", nil, router, nil, questions.New(nil), nil, nil, nil, zerolog.Nop())
+	c := connections.New("us", nil, router, noChecks{}, questions.New(nil), nil, nil, nil, zerolog.Nop())
 	for id, want := range map[string]api.BackendAtPOP{
 		"drained": {POP: "us", State: "draining", Connections: 2},
 		"enabled": {POP: "us", State: "left out"},
