@@ -72,14 +72,29 @@ func (s *Service) RoutesThatDomainsAvoid() (avoided []httproute.Pattern) {
 		if !isOfOwnHost || !r.Has(httproute.Limits) || s.guardsAtAllHosts(r) {
 			continue
 		}
-		own, atDomain := table.Match(host, r.Path), table.Match("domain.invalid", r.Path)
-		reachesApp := atDomain.Status == 0 && atDomain.Redirect == ""
-		leadsElsewhere := own.Status == 0 && cmp.Or(own.To, s.App) != cmp.Or(atDomain.To, s.App)
-		if reachesApp && !leadsElsewhere {
+		isOpen := func(path string) bool {
+			own, atDomain := table.Match(host, path), table.Match("domain.invalid", path)
+			reachesApp := atDomain.Status == 0 && atDomain.Redirect == ""
+			leadsElsewhere := own.Status == 0 && cmp.Or(own.To, s.App) != cmp.Or(atDomain.To, s.App)
+			return reachesApp && !leadsElsewhere
+		}
+		if slices.ContainsFunc(s.samplesIn(r.Pattern), isOpen) {
 			avoided = append(avoided, r.Pattern)
 		}
 	}
 	return avoided
+}
+
+// samplesIn returns paths that a pattern takes: its own, and those of each route without a host that is inside it.
+func (s *Service) samplesIn(p httproute.Pattern) []string {
+	p.Host = ""
+	paths := []string{p.Sample(), p.SampleBelow()}
+	for _, r := range s.Routes {
+		if r.Host == "" && p.Contains(r.Pattern) {
+			paths = append(paths, r.Sample(), r.SampleBelow())
+		}
+	}
+	return paths
 }
 
 // guardsAtAllHosts reports whether a route without a host has the path of r, and a guard of the same kind.
@@ -88,7 +103,6 @@ func (s *Service) guardsAtAllHosts(r httproute.Route) bool {
 	if r.Has(httproute.Closes) {
 		role = httproute.Closes
 	}
-	return slices.ContainsFunc(s.Routes, func(other httproute.Route) bool {
-		return other.Host == "" && other.Path == r.Path && other.Exact == r.Exact && other.Has(role)
-	})
+	r.Host = ""
+	return slices.ContainsFunc(s.Routes, func(other httproute.Route) bool { return other.Pattern == r.Pattern && other.Has(role) })
 }

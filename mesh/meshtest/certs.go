@@ -4,7 +4,11 @@ import "github.com/edgeproxy/edgeproxy/mesh"
 
 // Certs returns certificates and the copies of their keys as a snapshot has them. It sets their IDs.
 func Certs(all []mesh.Cert, sealed map[mesh.CertKey]string) mesh.Certs {
-	var rows mesh.Rows
+	return mesh.NewSnapshot(Self, CertRows(all, sealed), nil).Certs
+}
+
+// CertRows returns the rows of certificates and of the copies of their keys.
+func CertRows(all []mesh.Cert, sealed map[mesh.CertKey]string) (rows mesh.Rows) {
 	for _, c := range all {
 		id := mesh.CertID(c.Names)
 		rows.Certs = append(rows.Certs, rowOf("certs", id, c.Columns()))
@@ -13,7 +17,7 @@ func Certs(all []mesh.Cert, sealed map[mesh.CertKey]string) mesh.Certs {
 	for k, text := range sealed {
 		rows.CertKeys = append(rows.CertKeys, []any{k.ID(), text})
 	}
-	return mesh.NewSnapshot(Self, rows, nil).Certs
+	return rows
 }
 
 // rowOf returns a row with all columns of its table.

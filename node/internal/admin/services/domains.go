@@ -63,7 +63,9 @@ func CheckDomainRoutes(old, service *mesh.Service, forced force.Flag) error {
 		if slices.Contains(accepted, route) {
 			continue
 		}
-		remedy := fmt.Sprintf("; give the route only its path %s, or use --force if the app guards that path at other hosts", route.Path)
+		atAllHosts := route
+		atAllHosts.Host = ""
+		remedy := fmt.Sprintf("; give the route only its path %s, or use --force if the app guards that path at other hosts", atAllHosts)
 		refusal := &mesh.FieldError{Field: "routes", Message: fmt.Sprintf("the route %s names a host, so it would not apply at custom domains "+
 			"(--on-demand-tls), and any customer could avoid it%s", route, remedy)}
 		if err := forced.Lift(force.MarkRemedy(refusal, remedy)); err != nil {
