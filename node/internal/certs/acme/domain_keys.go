@@ -12,8 +12,8 @@ import (
 
 // This file decrypts the private keys of custom domains when they are needed, and shares them with new POPs.
 
-// trustedAfter is the number of copies in a row that a POP decrypts at its start, before it trusts the others. A
-// POP on a new machine can decrypt none, and must delete them all to get new ones.
+// trustedAfter is the number of copies that a POP decrypts at its start, before it trusts the others. A POP on a new
+// machine can decrypt none, and must delete them all to get new ones. So after one failure, it trusts no copy.
 const trustedAfter = 20
 
 // domainKeys has the certificates of the custom domains that have had a handshake. It is safe for concurrent use.
@@ -93,12 +93,13 @@ func (m *Manager) shareDomainKey(p Picture, c heldCert, copies map[mesh.CertKey]
 		return
 	}
 	lacking := p.popsToGetKey(m.cfg.Node, c.key)
-	if len(lacking) == 0 && m.domains.readableCopies >= trustedAfter {
+	isTrusted := m.domains.readableCopies >= trustedAfter && !m.domains.hadUnreadableCopy
+	if len(lacking) == 0 && isTrusted {
 		return
 	}
 	opened, ok := m.openDomain(c)
 	if !ok {
-		m.domains.readableCopies = 0
+		m.domains.hadUnreadableCopy = true
 		return
 	}
 	m.domains.readableCopies++

@@ -31,7 +31,8 @@ type domainSet struct {
 	names *serviceNames // nil before the first step
 	pops  []string      // those with a public key, and then the living ones
 
-	readableCopies int // in a row, of this POP's keys
+	readableCopies    int // of this POP's keys
+	hadUnreadableCopy bool
 }
 
 type domain struct {
@@ -132,14 +133,16 @@ func (m *Manager) forgetDomain(row *mesh.Cert) {
 
 // restoreChains writes back the valid certificates that a merge has lost, and reports whether there are any. A POP that
 // was cut off may have inserted the same row without a certificate, or deleted it as one that had none. A deletion on
-// purpose also deletes the keys, which may arrive a little later.
+// purpose also deletes the keys, which may arrive a little later. It deletes the keys of a lost certificate that has ended.
 func (m *Manager) restoreChains(ctx context.Context, p Picture, now time.Time) bool {
 	change := Change{Orders: map[string]mesh.CertOrders{}}
 	for id, lost := range m.domains.lost {
 		c, row := m.held.sealedCert(lost.row.Chain, p.Snapshot.Certs), p.Snapshot.Certs.Get(lost.row.Names...)
 		switch {
-		case !c.isValid(now) || c.sealed == "" || row != nil && row.Chain != "":
+		case c.sealed == "" || row != nil && row.Chain != "":
 			delete(m.domains.lost, id)
+		case !c.isValid(now) || c.key == lost.row.Orders.RevokedKey:
+			_ = m.write(ctx, Change{DeletedKeys: p.keyCopies(c.chain)}) // the next step tries again
 		case row != nil || now.Sub(lost.at) >= settleTime:
 			lost.row.Challenges = nil
 			change.Certs, change.Orders[id] = append(change.Certs, lost.row), lost.row.Orders

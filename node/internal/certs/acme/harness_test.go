@@ -12,6 +12,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -61,6 +62,59 @@ type memory struct {
 	withDNS []string // the POPs that have a DNS provider
 	public  []string // the names that have a public address
 	preview []string // the names of a second service
+	askPath string   // the option on_demand_tls of web
+	app     fakeApp
+
+	last reading
+}
+
+// reading is a snapshot with all that it was made from.
+type reading struct {
+	snapshot *mesh.Snapshot
+	parsed   *mesh.Snapshot // of rows alone
+	rows     mesh.Rows
+	certs    map[string]mesh.Cert
+	seals    map[mesh.CertKey]string
+}
+
+// read updates the snapshot. As in a POP, it shares all that has not changed with the one before.
+func (m *memory) read() {
+	last := &m.last
+	if !reflect.DeepEqual(m.certs, last.certs) || !maps.Equal(m.seals, last.seals) {
+		rows := meshtest.CertRows(slices.Collect(maps.Values(m.certs)), m.seals)
+		last.rows = mesh.Rows{Certs: reuseRows(last.rows.Certs, rows.Certs), CertOrders: reuseRows(last.rows.CertOrders, rows.CertOrders),
+			CertKeys: reuseRows(last.rows.CertKeys, rows.CertKeys)}
+		last.parsed, last.certs, last.seals = last.parsed.WithRows(last.rows, nil), maps.Clone(m.certs), maps.Clone(m.seals)
+	}
+	var services []mesh.Service
+	if len(m.names) > 0 {
+		services = []mesh.Service{{App: "web", Mode: mesh.TLSTerminate, Cert: mesh.SourceACME, SNI: m.names, Listen: []string{":443"}}}
+	}
+	if m.askPath != "" {
+		services[0].OnDemandTLS, services[0].HTTP = m.askPath, mesh.HTTP1
+	}
+	if len(m.preview) > 0 {
+		services = append(services, mesh.Service{App: "x", Mode: mesh.TLSTerminate, Cert: mesh.SourceACME, SNI: m.preview, Listen: []string{":443"}})
+	}
+	if reflect.DeepEqual(services, last.snapshot.Services) {
+		services = last.snapshot.Services
+	}
+	last.snapshot = &mesh.Snapshot{Services: services, Certs: last.parsed.Certs}
+}
+
+// reuseRows returns rows, with the unchanged ones taken from earlier.
+func reuseRows(earlier, rows [][]any) (all [][]any) {
+	changed := map[any][]any{}
+	for _, row := range rows {
+		changed[row[0]] = row
+	}
+	for _, row := range earlier {
+		if slices.Equal(row, changed[row[0]]) {
+			all = append(all, row)
+			delete(changed, row[0])
+		}
+	}
+	return slices.AppendSeq(all, maps.Values(changed))
 }
 
 func (m *memory) Now() time.Time { return m.now }
@@ -68,15 +122,9 @@ func (m *memory) Now() time.Time { return m.now }
 func (m *memory) Picture() (Picture, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	s := &mesh.Snapshot{Certs: meshtest.Certs(slices.Collect(maps.Values(m.certs)), m.seals)}
-	if len(m.names) > 0 {
-		s.Services = []mesh.Service{{App: "web", Mode: mesh.TLSTerminate, Cert: mesh.SourceACME, SNI: m.names, Listen: []string{":443"}}}
-	}
-	if len(m.preview) > 0 {
-		s.Services = append(s.Services, mesh.Service{App: "x", Mode: mesh.TLSTerminate, Cert: mesh.SourceACME, SNI: m.preview, Listen: []string{":443"}})
-	}
+	m.read()
 	mixed := slices.ContainsFunc(m.alive, func(pop string) bool { return m.pops[pop].cfg.Directory != m.pops[m.alive[0]].cfg.Directory })
-	return Picture{Snapshot: s, Keys: m.keys, Alive: m.alive, WithDNS: m.withDNS, Away: m.away, HTTP: m.http, MixedDirectories: mixed}, true
+	return Picture{Snapshot: m.last.snapshot, Keys: m.keys, Alive: m.alive, WithDNS: m.withDNS, Away: m.away, HTTP: m.http, MixedDirectories: mixed}, true
 }
 
 func (m *memory) Write(_ context.Context, c Change) error {
@@ -96,6 +144,9 @@ func (m *memory) Write(_ context.Context, c Change) error {
 		x.Renew = renew
 		m.certs[id] = x
 	}
+	if id := mesh.CertID([]string{c.NewDomain}); c.NewDomain != "" && m.certs[id].ID == "" {
+		m.certs[id] = mesh.Cert{ID: id, Names: []string{c.NewDomain}}
+	}
 	maps.Copy(m.seals, c.Keys)
 	for _, k := range c.DeletedKeys {
 		delete(m.seals, k)
@@ -111,6 +162,7 @@ func newMesh(t *testing.T, directory string) (*memory, map[string]*Manager) {
 	t.Helper()
 	m := &memory{t: t, pops: map[string]*Manager{}, now: time.UnixMilli(time.Now().UnixMilli()), keys: map[string]ed25519.PublicKey{}, certs: map[string]mesh.Cert{},
 		seals: map[mesh.CertKey]string{}, names: []string{"www.example.com"}}
+	m.last = reading{snapshot: &mesh.Snapshot{}, parsed: mesh.NewSnapshot(meshtest.Self, mesh.Rows{}, nil)}
 	for _, name := range []string{"a", "b", "c"} {
 		m.add(name, directory)
 	}
@@ -126,7 +178,7 @@ func (m *memory) add(name, directory string) {
 	if m.keys[name] = key.Public(); !slices.Contains(m.alive, name) {
 		m.alive = append(m.alive, name)
 	}
-	m.pops[name] = &Manager{cfg: Config{Node: name, Directory: directory, Authority: testServers()}, own: key}
+	m.pops[name] = &Manager{cfg: Config{Node: name, Directory: directory, Authority: testServers(), Apps: &m.app}, own: key}
 	m.restart(name)
 }
 
@@ -144,6 +196,7 @@ func (m *memory) after(d time.Duration) {
 		for _, name := range m.alive {
 			m.pops[name].step(m.t.Context())
 			m.pops[name].tasks.Wait()
+			m.pops[name].domainTasks.Wait()
 		}
 	}
 }
