@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"path/filepath"
+	"slices"
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/internal/testkit/needs"
@@ -189,6 +190,40 @@ func TestReadChangesReadsOnlyTheChangedOptionOfAService(t *testing.T) {
 	}
 	if old, now := before.Options[1][1], after.Options[1][1]; old != "1" || now != "0" {
 		t.Errorf("the changed row has %v in the earlier image, and %v in the later one", old, now)
+	}
+}
+
+func TestReadChangesReadsOnlyTheChangedCertificate(t *testing.T) {
+	p := newPop(t, newPath(t), "sa")
+	raw(t, p.path, `INSERT INTO certs (id) VALUES ('a'), ('b'), ('c'); INSERT INTO cert_orders (id) SELECT id FROM certs; INSERT INTO cert_keys (id) SELECT id FROM certs`)
+	p.takeLocalChanges()
+	last := must(p.Read(t.Context()))
+	var checksum Checksum
+	checksum.Update(last)
+	certRows := func(img *Image) [][]any { return slices.Concat(img.Certs, img.CertOrders, img.CertKeys) }
+	for _, step := range []struct {
+		statement string
+		read      int
+	}{
+		{"UPDATE certs SET chain = 'x' WHERE id = 'b'", 1},
+		{"UPDATE cert_orders SET previous = 'x' WHERE id = 'a'", 1},
+		{"INSERT INTO cert_keys (id) VALUES ('0')", 1},
+		{"DELETE FROM certs WHERE id = 'a'", 0},
+	} {
+		raw(t, p.path, step.statement)
+		p.takeLocalChanges()
+		img := must(p.ReadChanges(t.Context(), last.At))
+		read := slices.DeleteFunc(certRows(img), func(row []any) bool {
+			return slices.ContainsFunc(certRows(last), func(old []any) bool { return &old[0] == &row[0] })
+		})
+		if len(read) != step.read {
+			t.Errorf("%s: the rows %v were read, want %d", step.statement, read, step.read)
+		}
+		checksum.Update(img)
+		if checksum.Sum() != finishScan(t, must(p.BeginScan(t.Context()))) {
+			t.Errorf("%s: the checksum is not that of all rows", step.statement)
+		}
+		last = img
 	}
 }
 

@@ -5,13 +5,14 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/meshtest"
 )
 
 func TestFaultEndsWithTheOrder(t *testing.T) {
 	service, now := mesh.Service{App: "web", SNI: []string{"*", "example.com"}}, time.Now()
 	snapshot := func(row mesh.Cert) *mesh.Snapshot {
-		row.ID = mesh.CertID(service.SNI[1:])
-		return &mesh.Snapshot{Services: []mesh.Service{service}, Certs: []mesh.Cert{row}}
+		row.Names = service.SNI[1:]
+		return &mesh.Snapshot{Services: []mesh.Service{service}, Certs: meshtest.Certs([]mesh.Cert{row}, nil)}
 	}
 	running, failed, issued := mesh.Cert{}, mesh.Cert{Problem: "refused", Ended: now}, mesh.Cert{Chain: "PEM", Ended: now}
 	for name, test := range map[string]struct {
