@@ -195,7 +195,8 @@ func TestReadChangesReadsOnlyTheChangedOptionOfAService(t *testing.T) {
 
 func TestReadChangesReadsOnlyTheChangedCertificate(t *testing.T) {
 	p := newPop(t, newPath(t), "sa")
-	raw(t, p.path, `INSERT INTO certs (id) VALUES ('a'), ('b'), ('c'); INSERT INTO cert_orders (id) SELECT id FROM certs; INSERT INTO cert_keys (id) SELECT id FROM certs`)
+	raw(t, p.path, `INSERT INTO certs (id) VALUES ('a'), ('b'), ('c');
+		INSERT INTO cert_orders (id) SELECT id FROM certs; INSERT INTO cert_keys (id) SELECT id FROM certs`)
 	p.takeLocalChanges()
 	last := must(p.Read(t.Context()))
 	var checksum Checksum

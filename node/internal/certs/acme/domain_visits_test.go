@@ -98,6 +98,8 @@ func TestNewPOPGetsAllKeysOfDomainsWithoutAnOrder(t *testing.T) {
 				m.after(0)
 				m.after(0)
 				m.alive = []string{c.pop} // it has had no handshake, and can get no more keys
+				p, _ := m.Picture()
+				m.pops[c.pop].mesh = frozenMesh{m, p}
 				for _, name := range customers(c.domains) {
 					m.mustServeDomain(name)
 				}
