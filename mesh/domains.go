@@ -97,12 +97,17 @@ func (s *Service) samplesIn(p httproute.Pattern) []string {
 	return paths
 }
 
-// guardsAtAllHosts reports whether a route without a host has the path of r, and a guard of the same kind.
+// guardsAtAllHosts reports whether a route without a host has the path of r, and all its guards.
 func (s *Service) guardsAtAllHosts(r httproute.Route) bool {
-	role := httproute.Limits
-	if r.Has(httproute.Closes) {
-		role = httproute.Closes
-	}
 	r.Host = ""
-	return slices.ContainsFunc(s.Routes, func(other httproute.Route) bool { return other.Pattern == r.Pattern && other.Has(role) })
+	i := slices.IndexFunc(s.Routes, func(other httproute.Route) bool { return other.Pattern == r.Pattern })
+	if i < 0 {
+		return false
+	}
+	for name, values := range r.Settings {
+		if httproute.Guards(name, r.Value(name)) && !slices.Equal(values, s.Routes[i].Settings[name]) {
+			return false
+		}
+	}
+	return s.Routes[i].Value("except") == "" || slices.Equal(s.Routes[i].Settings["except"], r.Settings["except"])
 }

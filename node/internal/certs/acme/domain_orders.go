@@ -175,10 +175,11 @@ var dnsProblems = []string{acme.ProblemTypeDNS, acme.ProblemTypeConnection, acme
 func forCustomer(err error, siteHost string) error {
 	remedy := fmt.Sprintf("point the name at %s by a CNAME or ALIAS record, and remove its other A and AAAA records", siteHost)
 	problem, isProblem := errors.AsType[acme.Problem](err)
+	_, isOfCheck := problem.Resource.(acme.Authorization)
 	switch {
 	case errors.Is(err, errCheckTimeout):
 		return errors.New(checkTimeoutText + remedy)
-	case isProblem && slices.Contains(dnsProblems, problem.Type):
+	case isProblem && slices.Contains(dnsProblems, problem.Type), isOfCheck && problem.Type == acme.ProblemTypeMalformed:
 		return errors.New(explainProblem(problem, remedy))
 	case isProblem && strings.Contains(problem.Detail, unpausePath):
 		return errors.New(`the certificate authority has paused this name after many failures; the log of the POP has a link that ends this`)
