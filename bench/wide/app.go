@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"strconv"
+	"strings"
 
 	"github.com/edgeproxy/edgeproxy/bench/internal/hosts"
 )
@@ -35,6 +36,7 @@ func startHost() (*hosts.Host, error) {
 	mux.HandleFunc("/bytes/{size}", sendBytes)
 	mux.HandleFunc("/events", sendOneEvent)
 	mux.HandleFunc("/grpc/{size}", echoMessages)
+	mux.HandleFunc(askPath, allowDomain)
 	server := &http.Server{Handler: mux, Protocols: new(http.Protocols), HTTP2: &http.HTTP2Config{MaxReadFrameSize: frameSize}}
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetUnencryptedHTTP2(true)
@@ -57,6 +59,15 @@ func sendBytes(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/octet-stream")
 	w.Header().Set("Content-Length", r.PathValue("size"))
 	_, _ = w.Write(filler[:sizeOf(r)])
+}
+
+const askPath = "/allow"
+
+// allowDomain allows the names of domainName.
+func allowDomain(w http.ResponseWriter, r *http.Request) {
+	if !strings.HasPrefix(r.FormValue("domain"), "shop.") {
+		w.WriteHeader(http.StatusNotFound)
+	}
 }
 
 const event = "data: hello\n\n"

@@ -41,6 +41,7 @@ var parts = []part{
 	{"tokens", 20, tokens.measure},
 	{"records", 50, records.measure},
 	{"devices", 10, devices.measure},
+	{"domains", 100, measureDomains},
 	{"streams", 20, measureStreams},
 	{"messages", 200, measureMessages},
 	{"bodies", 100 << 10, measureBodies},

@@ -70,7 +70,7 @@ func (t *target) runCommand(ctx context.Context, line string, read func(io.Reade
 	if err != nil {
 		return err
 	}
-	if err := t.round.host.Do(cmd.Start); err != nil {
+	if err := t.host.Do(cmd.Start); err != nil {
 		return err
 	}
 	readErr := read(stdout, cmd.Process)
@@ -125,6 +125,7 @@ func (t *target) request(ctx context.Context, method, path, body string) ([]byte
 		return nil, err
 	}
 	req.Header.Set("Authorization", "Bearer "+apiToken)
+	req.Header.Set("Content-Type", "application/json")
 	res, err := (&http.Transport{DialContext: t.round.dial, DisableKeepAlives: true}).RoundTrip(req)
 	if err != nil {
 		return nil, err

@@ -32,6 +32,8 @@ type round struct {
 	size    int
 	dir     string
 	targets []*target
+
+	hasBridge bool // each target gets a network namespace of its own, which is connected to a bridge of host
 }
 
 // wants reports whether a row is measured.
@@ -61,6 +63,8 @@ type target struct {
 	hosts.Group
 	name, ip string
 	round    *round
+	host     *hosts.Host
+	cmd      *exec.Cmd // of the last start
 
 	// A POP has these too.
 	program    string
@@ -69,7 +73,12 @@ type target struct {
 }
 
 func (r *round) newTarget(name string) (*target, error) {
-	t := &target{name: name, ip: fmt.Sprintf("127.8.0.%d", len(r.targets)+1), round: r}
+	t := &target{name: name, ip: fmt.Sprintf("127.8.0.%d", len(r.targets)+1), round: r, host: r.host}
+	if r.hasBridge {
+		if err := t.moveToOwnHost(len(r.targets) + 1); err != nil {
+			return t, err
+		}
+	}
 	t.Dir = filepath.Join(r.dir, t.ip)
 	r.targets = append(r.targets, t)
 	return t, os.MkdirAll(t.Dir, 0o700)
@@ -77,14 +86,23 @@ func (r *round) newTarget(name string) (*target, error) {
 
 // start starts the proxy, and waits until it responds at this path of its apiPort.
 func (t *target) start(ctx context.Context, cmd *exec.Cmd, path string) error {
-	cmd.Dir = t.Dir
-	if err := t.Start(t.round.host, cmd); err != nil {
+	t.cmd, cmd.Dir = cmd, t.Dir
+	if err := t.Start(t.host, cmd); err != nil {
 		return err
 	}
 	if err := hosts.Retry(ctx, func() error { _, err := t.get(ctx, path); return err }); err != nil {
 		return fmt.Errorf("%w\n%s", err, t.Processes[0].Output())
 	}
 	return nil
+}
+
+// restart ends the proxy and starts it again. Its CPU time begins anew.
+func (t *target) restart(ctx context.Context, path string) error {
+	if err := t.Processes[0].Stop(); err != nil {
+		return err
+	}
+	t.Processes, t.commandCPU = nil, 0
+	return t.start(ctx, &exec.Cmd{Path: t.cmd.Path, Args: t.cmd.Args, Env: t.cmd.Env}, path)
 }
 
 func (r *round) stopAll() (err error) {

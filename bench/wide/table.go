@@ -10,7 +10,7 @@ import (
 )
 
 // Names of the targets.
-const edgeproxy, before, haproxy, nginx = "edgeproxy", "before", "haproxy", "nginx"
+const edgeproxy, before, haproxy, nginx, caddy = "edgeproxy", "before", "haproxy", "nginx", "caddy"
 
 // table has the results, in the order in which they were first measured.
 type table struct{ Rows []*row }
@@ -53,14 +53,14 @@ func (t *table) lines() [][]string {
 }
 
 // bestPeer returns the lowest value of a peer for each size.
-func (r *row) bestPeer() []float64 {
-	a, b := r.Values[haproxy], r.Values[nginx]
-	if len(a) < len(b) {
-		a, b = b, a
-	}
-	best := slices.Clone(a)
-	for i, value := range b {
-		best[i] = min(best[i], value)
+func (r *row) bestPeer() (best []float64) {
+	for _, peer := range []string{haproxy, nginx, caddy} {
+		for i, value := range r.Values[peer] {
+			if i == len(best) {
+				best = append(best, value)
+			}
+			best[i] = min(best[i], value)
+		}
 	}
 	return best
 }

@@ -13,7 +13,7 @@ import (
 )
 
 func TestEachPartHasItsFigures(t *testing.T) {
-	needs.Declare(t, needs.Variant, needs.Root, needs.Debian("haproxy", "iproute2", "nginx-light"))
+	needs.Declare(t, needs.Variant, needs.Root, needs.Debian("caddy", "haproxy", "iproute2", "nginx-light", "pebble"))
 	var out bytes.Buffer
 	cfg, err := parseFlags([]string{"-factors=1", "-json"})
 	if err != nil {
