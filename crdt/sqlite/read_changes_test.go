@@ -231,3 +231,29 @@ func TestReadChangesReusesRules(t *testing.T) {
 		last = img
 	}
 }
+
+func TestReadChangesSharesUnchangedKeys(t *testing.T) {
+	p := newPop(t, newPath(t), "sa")
+	insert := func(from, to int) string {
+		return fmt.Sprintf(`WITH RECURSIVE n(i) AS (SELECT %d UNION ALL SELECT i + 1 FROM n WHERE i < %d)
+			INSERT INTO cert_keys (id, sealed) SELECT i || ' sa', 'old' FROM n;`, from, to)
+	}
+	raw(t, p.path, insert(1, 10))
+	p.takeLocalChanges()
+	last := must(p.Read(t.Context()))
+	for _, step := range []struct{ name, change string }{
+		{"a few rows", insert(11, 11) + "UPDATE cert_keys SET sealed = 'new' WHERE id = '3 sa'; DELETE FROM cert_keys WHERE id = '5 sa'"},
+		{"too many rows to read one by one", insert(12, 12+maxChangedRows) + "UPDATE cert_keys SET sealed = 'new' WHERE id = '4 sa'"},
+	} {
+		raw(t, p.path, step.change)
+		p.takeLocalChanges()
+		img, all := must(p.ReadChanges(t.Context(), last.At)), must(p.Read(t.Context()))
+		if !SameRows(img.CertKeys, all.CertKeys) {
+			t.Errorf("%s: got %v, want %v", step.name, img.CertKeys, all.CertKeys)
+		}
+		if &img.CertKeys[0][0] != &last.CertKeys[0][0] {
+			t.Errorf("%s: an unchanged row is not shared", step.name)
+		}
+		last = img
+	}
+}
