@@ -2,6 +2,7 @@ package mesh_test
 
 import (
 	"reflect"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -63,6 +64,19 @@ func TestBadCertRows(t *testing.T) {
 	}
 	if len(s.Problems) != 2+6+3 {
 		t.Errorf("%d problems: %v", len(s.Problems), s.Problems)
+	}
+}
+
+func TestHoldersOfMissingKeys(t *testing.T) {
+	var rows mesh.Rows
+	for _, id := range []string{"k1 eu", "k1 us", "k10 eu", "k10 sa", "k2 eu", "k2 jp"} {
+		rows.CertKeys = append(rows.CertKeys, []any{id, "sealed"})
+	}
+	certs := mesh.NewSnapshot(mesh.POP{}, rows, nil).Certs
+	for pop, want := range map[string][]string{"eu": nil, "us": {"eu", "jp", "sa"}, "jp": {"eu", "sa", "us"}} {
+		if got := slices.Sorted(maps.Keys(certs.HoldersOfMissingKeys(pop))); !slices.Equal(got, want) {
+			t.Errorf("%s waits for %v, want %v", pop, got, want)
+		}
 	}
 }
 

@@ -76,6 +76,28 @@ func (c Certs) Copies(key string) []CertKey { return slices.Collect(c.copiesWith
 // AllCopies yields the copies of all private keys.
 func (c Certs) AllCopies() iter.Seq[CertKey] { return c.copiesWithPrefix("") }
 
+// HoldersOfMissingKeys returns the POPs that have a copy of a private key of which pop has none.
+func (c Certs) HoldersOfMissingKeys(pop string) map[string]bool {
+	holders := map[string]bool{}
+	var copies []CertKey // of one key, which follow each other
+	endKey := func() {
+		if !slices.ContainsFunc(copies, func(k CertKey) bool { return k.POP == pop }) {
+			for _, k := range copies {
+				holders[k.POP] = true
+			}
+		}
+		copies = copies[:0]
+	}
+	for k := range c.AllCopies() {
+		if len(copies) > 0 && copies[0].Key != k.Key {
+			endKey()
+		}
+		copies = append(copies, k)
+	}
+	endKey()
+	return holders
+}
+
 func (c Certs) copiesWithPrefix(prefix string) iter.Seq[CertKey] {
 	return func(yield func(CertKey) bool) {
 		c.keys.Values(prefix)(func(row *sealedKey) bool { return yield(row.CertKey) })
