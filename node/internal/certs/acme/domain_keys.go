@@ -1,7 +1,9 @@
 package acme
 
 import (
+	"crypto"
 	"crypto/tls"
+	"encoding/pem"
 	"maps"
 	"slices"
 	"sync"
@@ -25,8 +27,19 @@ type domainKeys struct {
 
 type openedDomain struct {
 	chain    string
-	cert     *tls.Certificate
+	key      crypto.PrivateKey
 	notAfter time.Time
+}
+
+// certificate decodes the chain, which the row has anyway. That takes microseconds, and thousands of decoded chains would take much memory.
+func (d openedDomain) certificate() *tls.Certificate {
+	cert := &tls.Certificate{PrivateKey: d.key}
+	for block, rest := pem.Decode([]byte(d.chain)); block != nil; block, rest = pem.Decode(rest) {
+		if block.Type == "CERTIFICATE" {
+			cert.Certificate = append(cert.Certificate, block.Bytes)
+		}
+	}
+	return cert
 }
 
 // DomainCertificate returns the valid certificate of a custom domain, or nil. If this POP lacks the key of a new
@@ -46,7 +59,7 @@ func (m *Manager) DomainCertificate(name string) *tls.Certificate {
 	keys.mu.Unlock()
 	if d.chain != row.Chain {
 		if c, ok := m.openDomain(m.held.sealedCert(row.Chain, p.Snapshot.Certs)); ok {
-			d = openedDomain{row.Chain, &tls.Certificate{Certificate: c.cert.Certificate, PrivateKey: c.cert.PrivateKey}, c.leaf.NotAfter} // without the large Leaf
+			d = openedDomain{row.Chain, c.cert.PrivateKey, c.leaf.NotAfter}
 			keys.mu.Lock()
 			keys.opened[name] = d
 			keys.mu.Unlock()
@@ -55,7 +68,7 @@ func (m *Manager) DomainCertificate(name string) *tls.Certificate {
 	if !m.mesh.Now().Before(d.notAfter) {
 		return nil
 	}
-	return d.cert
+	return d.certificate()
 }
 
 // openDomain decrypts the key of a domain's certificate. It returns false if this POP has no copy that it can read.
