@@ -95,16 +95,17 @@ func (d *domainRound) measured() *target { return d.targets[proxyCount-1] }
 
 // measureCosts records the rows that exist with and without domains. suffix ends their names.
 func (d *domainRound) measureCosts(ctx context.Context, suffix string) error {
-	t, path, visits := d.measured(), "/metrics", time.Duration(0)
+	t, path := d.measured(), "/metrics"
 	if t.isPOP() {
-		path, visits = "/ready", time.Duration(d.size)*time.Second/visitsPerSecond
+		path = "/ready"
 	}
 	if err := t.restart(ctx, path); err != nil {
 		return err
 	}
+	visits := time.Duration(d.size) * time.Second / visitsPerSecond // meanwhile, Caddy cleans its storage
 	hosts.Sleep(ctx, restWindow+visits*3/2)
 	t.settle(ctx)
-	began, window := t.cpu(), restWindow+visits
+	began, window := t.cpu(), max(restWindow, time.Minute*time.Duration(d.size)/maxDomains) // a POP checks its rows once a minute
 	d.record("a start"+suffix, "ms", t, milliseconds(began))
 	hosts.Sleep(ctx, window)
 	d.record("idle"+suffix, "ms/s", t, milliseconds(t.cpu()-began)/window.Seconds())

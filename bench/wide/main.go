@@ -2,11 +2,11 @@
 
 // Command wide measures commands, the API and kinds of traffic at three sizes: a usual one, and 10 and 100 times that.
 //
-//	sudo go run ./bench/wide                             # all parts: about 7 minutes
+//	sudo go run ./bench/wide                             # all parts: about 25 minutes
 //	sudo go run ./bench/wide -only 'apply|idle' sites    # some rows of one part
 //	sudo go run ./bench/wide -before ./old streams       # beside an earlier build
 //
-// The proxies, the app and the clients run in a network namespace without a name. The app and the clients are in this process.
+// The proxies, the app and the clients run in a network namespace without a name, or for domains in several. The app and the clients are in this process.
 package main
 
 import (
