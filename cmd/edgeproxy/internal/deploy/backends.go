@@ -84,7 +84,7 @@ func (r *run) awaitUp(ctx context.Context, chosen []api.ReleaseBackend) error {
 	})
 }
 
-// works reports whether a backend that was checked could take clients. One that sleeps starts for them.
+// works reports whether a backend could take clients. One that sleeps starts for them.
 func (v view) works() bool {
 	whyNot := func(at api.BackendAtPOP) string {
 		if slices.Contains([]string{api.StateSilent, mesh.Asleep, mesh.Starting}, at.State) {
@@ -93,6 +93,15 @@ func (v view) works() bool {
 		return at.WhyNotUp()
 	}
 	return !v.isAtFailedPOP() && v.first(whyNot) == ""
+}
+
+// warnIfNoneWorks warns if only the idle backends may work. That is no failure, because the next deploy may bring the fix.
+func (r *run) warnIfNoneWorks(ctx context.Context) {
+	views, err := r.look(ctx, living(r.latest.Serving), false)
+	if err == nil && len(views) > 0 && !slices.ContainsFunc(views, view.works) {
+		r.progress.say(fmt.Sprintf("warning: no serving backend works (%s); deploy a version that does, before you stop an idle one",
+			views[0].first(api.BackendAtPOP.WhyNotUp)))
+	}
 }
 
 // awaitDrain is step 5. It returns nil when no POP has a client at a drained backend, and none can send one there.
@@ -128,7 +137,10 @@ func (r *run) whyNotDrained(views []view) string {
 				list(v.silent), v.ID, v.silent[0])
 		}
 		text := v.first(api.BackendAtPOP.WhyNotDrained)
-		if slices.ContainsFunc(v.pops, func(at api.BackendAtPOP) bool { return at.Connections > 0 }) {
+		switch {
+		case slices.ContainsFunc(v.pops, func(at api.BackendAtPOP) bool { return at.WhyNotUp() == "" }):
+			text += `; that POP has not stored the switch, and "edgeproxy status" may show why`
+		case slices.ContainsFunc(v.pops, func(at api.BackendAtPOP) bool { return at.Connections > 0 }):
 			text += fmt.Sprintf(`; WebSockets and streams stay open unless an admin runs "edgeproxy service set %s --end-connections drained"`, r.App)
 		}
 		if text != "" {

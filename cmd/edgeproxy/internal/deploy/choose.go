@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/edgeproxy/edgeproxy/api"
+	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 // This file is step 1: it finds the backends that the flags name. A twin of a backend is one on the same machine,
@@ -33,6 +34,9 @@ func (r *run) choose(ctx context.Context) ([]api.ReleaseBackend, error) {
 	copies, err := r.pop.AddCopies(ctx, r.App, api.Copies{Port: r.Port, Of: s.twinless})
 	if errors.Is(err, api.ErrExists) || errors.Is(err, api.ErrNotFound) {
 		return nil, fmt.Errorf("%w: %w", errOvertaken, err)
+	}
+	if refusal, isRefused := errors.AsType[*mesh.FieldError](err); isRefused && refusal.Field == "port" {
+		return nil, err
 	}
 	if errors.Is(err, api.ErrForbidden) {
 		err = errors.New("only an admin may name an address")
@@ -88,6 +92,8 @@ func (c Config) selectFrom(release api.Release) (selection, error) {
 	return byPort(release, c.Port)
 }
 
+var portLike = regexp.MustCompile(`^:?[0-9]{2,5}$`)
+
 // byPatterns selects backends by their IDs. Agents register one after the other, so patterns with * must match as
 // many backends as they replace.
 func byPatterns(release api.Release, patterns []string) (s selection, err error) {
@@ -96,6 +102,8 @@ func byPatterns(release api.Release, patterns []string) (s selection, err error)
 		found := where(all, func(b api.ReleaseBackend) bool { return matches(pattern, b.ID) })
 		enabled := where(found, func(b api.ReleaseBackend) bool { return !b.Disabled })
 		switch {
+		case len(found) == 0 && portLike.MatchString(pattern):
+			return selection{}, fmt.Errorf("no backend has the ID %q; for a port, give --port %s", pattern, strings.TrimPrefix(pattern, ":"))
 		case len(found) == 0:
 			return selection{awaited: fmt.Sprintf("no backend matches %q; the app has %s", pattern, describeAll(all))}, nil
 		case len(enabled) == 0:

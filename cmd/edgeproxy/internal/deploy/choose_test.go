@@ -66,6 +66,7 @@ func TestByPatterns(t *testing.T) {
 		"a lost agent is not due":  {"a1, b1 expired, a2", "*2", "[a2]"},
 		"patterns that overlap":    {"a1, a2, b2", "a2 *2", "[a2 b2]"},
 		"one pattern has no match": {"a1, a2", "a2 b2", `waits: no backend matches "b2"; the app has a1, a2`},
+		"a port in place of an ID": {"a1, a2", ":3000", `error: no backend has the ID ":3000"; for a port, give --port 3000`},
 		"the match has no agent":   {"a1, a2 expired", "a2", "waits: no backend matches"},
 		"the only match, disabled": {"a1, a2 disabled", "*2", "error: the backend a2 is disabled"},
 		"one of two, disabled":     {"a1, a2 disabled, b2 idle", "*2", "[b2]"},

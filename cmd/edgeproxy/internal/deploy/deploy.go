@@ -117,6 +117,7 @@ func (r *run) deploy(ctx context.Context) (Outcome, error) {
 	case fault != nil:
 		return TakenBack, fault
 	case last == nil && !r.namesBackends():
+		r.warnIfNoneWorks(ctx)
 		return Unchanged, nil
 	}
 	if err := r.checkReleased(); err != nil {

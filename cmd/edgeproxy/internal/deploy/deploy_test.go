@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"path"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -83,6 +84,31 @@ func (p *fakePOP) respond(kind string, r *http.Request) any {
 	return p.release
 }
 
+// deploy runs a deploy that waits for nothing. It also returns its progress.
+func (p *fakePOP) deploy(t *testing.T, cfg Config) (result Result, printed string) {
+	server := httptest.NewServer(p)
+	defer server.Close()
+	client, err := api.Dial(server.URL, "token")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	cfg.App, cfg.Watch = "web", time.Millisecond
+	result = Run(t.Context(), client, cfg, func(line string) { printed += line + "\n" })
+	t.Log(printed)
+	return result, printed
+}
+
+func TestRunWithoutNamesWarnsIfNoServingBackendWorks(t *testing.T) {
+	release := api.Release{Serving: []api.ReleaseBackend{backendAt("a", 3000), backendAt("b", 3000)}}
+	for _, down := range [][]string{{"a"}, {"a", "b"}} {
+		_, printed := (&fakePOP{release: release, down: down}).deploy(t, Config{})
+		if warns := strings.Contains(printed, "no serving backend works (a at POP eu: down)"); warns != (len(down) == 2) {
+			t.Errorf("%v are down, and it prints %q", down, printed)
+		}
+	}
+}
+
 // A wrong outcome lets a pipeline stop the version that serves.
 func TestOutcomeAfterRacesAndKilledRuns(t *testing.T) {
 	v1, v2, late := backendAt("v1", 3000), backendAt("v2", 3001), backendAt("v1-late", 3000)
@@ -134,15 +160,7 @@ func TestOutcomeAfterRacesAndKilledRuns(t *testing.T) {
 			Unchanged, []string{"v1"}, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			server := httptest.NewServer(c.pop)
-			defer server.Close()
-			client, err := api.Dial(server.URL, "token")
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer client.Close()
-			c.cfg.App, c.cfg.Watch = "web", time.Millisecond // and no wait
-			got := Run(t.Context(), client, c.cfg, func(line string) { t.Log(line) })
+			got, _ := c.pop.deploy(t, c.cfg)
 			if got.Outcome != c.want || !slices.Equal(ids(got.Serving), c.serving) || c.pop.switches != c.switches {
 				t.Errorf("%s (%s) after %d switches, and %v serve; want %s after %d, and %v",
 					got.Outcome, cmp.Or(got.Reason, "no reason"), c.pop.switches, ids(got.Serving), c.want, c.switches, c.serving)

@@ -3,6 +3,8 @@ package deploy
 import (
 	"fmt"
 	"math"
+	"slices"
+	"time"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/proxy/requestlog"
@@ -17,23 +19,28 @@ const (
 )
 
 // regression returns which requests fail after a switch that did not fail before it, or "".
-// A path counts only if it had requests before, so that the odd paths of a scanner take no release back.
-func regression(before, after api.Requests) string {
+// A path counts only if it had requests before, so that the odd paths of a scanner take no release back. A POP that
+// has forgotten those requests still knows the failed ones, so then any other path counts if most of its requests fail.
+func regression(before, after api.Requests, switched time.Time) string {
+	isForgotten := slices.ContainsFunc(before.POPs, func(at requestlog.Coverage) bool { return !at.Off && at.Since.After(switched) })
 	earlier := map[string]requestlog.Sum{}
 	for _, sum := range before.Sums {
 		earlier[sum.Key] = sum
 	}
 	for _, sum := range after.Sums {
-		if old, isKnown := earlier[sum.Key]; isKnown && isWorse(old, sum) {
+		old, isKnown := earlier[sum.Key]
+		if counts := isKnown || (isForgotten && mostFail(sum)); counts && isWorse(old, sum) {
 			return describeFailures("requests for "+sum.Key, old, sum)
 		}
 	}
 	old, all := total(before), total(after)
-	if mostFail := 2*all.Errors > all.Count; mostFail && isWorse(old, all) {
+	if mostFail(all) && isWorse(old, all) {
 		return describeFailures("requests", old, all)
 	}
 	return ""
 }
+
+func mostFail(s requestlog.Sum) bool { return 2*s.Errors > s.Count }
 
 // isWorse reports whether more requests fail than before, and not by chance. It uses a G-test, because a z-test
 // takes a handful of failures for much rarer than they are.

@@ -27,7 +27,9 @@ func sums(texts ...string) (r api.Requests) {
 }
 
 func TestRegression(t *testing.T) {
-	shop := sums("/ 0/5000", "/orders 0/100")
+	shop, switched := sums("/ 0/5000", "/orders 0/100"), time.Now()
+	restarted := sums("/ 0/17", "/old 9/9")
+	restarted.POPs = []requestlog.Coverage{{POP: "eu", Since: switched.Add(time.Second)}}
 	for name, c := range map[string]struct {
 		before, after api.Requests
 		want          string
@@ -42,9 +44,11 @@ func TestRegression(t *testing.T) {
 		"an app that always failed": {sums("/ 100/100"), sums("/ 50/50"), ""},
 		"new paths are half of all": {shop, sums("/ 0/20", "/a.php 10/10", "/b.php 10/10"), ""},
 		"new paths are most of all": {shop, sums("/ 0/19", "/a.php 10/10", "/b.php 10/10"), "20 of 39 requests failed after the switch, and 0 of 5100 before it"},
+		"a forgotten path fails":    {restarted, sums("/ 0/86", "/orders 5/5"), "5 of 5 requests for /orders failed after the switch, and 0 of 0 before it"},
+		"a forgotten path is flaky": {restarted, sums("/orders 5/86", "/old 5/5"), ""},
 		"no requests before":        {sums(), sums("/ 5/6"), "5 of 6 requests failed after the switch, and 0 of 0 before it"},
 	} {
-		if got := regression(c.before, c.after); got != c.want {
+		if got := regression(c.before, c.after, switched); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}
@@ -114,7 +118,7 @@ func release(random *rand.Rand, old, next site) []requestlog.Sum {
 				earlier.Sums = append(earlier.Sums, before[path])
 			}
 		}
-		if regression(earlier, later) != "" {
+		if regression(earlier, later, time.Time{}) != "" {
 			return after
 		}
 	}

@@ -84,7 +84,7 @@ func (r *run) findFault(ctx context.Context, age time.Duration, released []api.R
 		if err != nil {
 			return "", err
 		}
-		if reason := regression(before, after); reason != "" {
+		if reason := regression(before, after, switched); reason != "" {
 			return reason, nil
 		}
 		if isLastLook {
