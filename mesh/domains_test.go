@@ -28,9 +28,10 @@ func TestParseAskPath(t *testing.T) {
 
 func TestRoutesThatDomainsAvoid(t *testing.T) {
 	const own, guarded = "www.example.com/admin", "www.example.com/admin allow=DE"
+	ann, bob := " user=ann:$2a$04$"+strings.Repeat("0", 53), " user=bob:$2a$04$"+strings.Repeat("1", 53)
 	for _, c := range []struct{ routes, want string }{
 		{guarded, own},
-		{own + " user=ann:$2a$04$" + strings.Repeat("0", 53), own},
+		{own + ann, own},
 		{own + " status=404", own},
 		{own + " rate_limit=1/1m", own},
 		{own + " forward_auth=sso/", own},
@@ -38,6 +39,12 @@ func TestRoutesThatDomainsAvoid(t *testing.T) {
 		{"*.team.example.com/admin allow=DE", "*.team.example.com/admin"},
 		{"a.team.example.com/admin allow=DE", "a.team.example.com/admin"},
 		{guarded + "\n/admin rate_limit=1/1m", own},
+		{guarded + "\n/admin allow=BR", own},
+		{own + ann + "\n/admin allow=BR", own},
+		{own + ann + "\n/admin" + bob, own},
+		{guarded + ann + "\n/admin allow=DE", own},
+		{own + ann + "\n/admin" + ann + " except=DE", own},
+		{own + " rate_limit=1/1m\n/admin rate_limit=5/1m", own},
 		{guarded + "\n/admin/keys allow=DE", own},
 		{guarded + "\n=/admin allow=DE", own},
 		{guarded + "\n=/admin status=404", own},
@@ -53,9 +60,13 @@ func TestRoutesThatDomainsAvoid(t *testing.T) {
 		{guarded + " to=admin", ""}, // a domain's /admin stays at web
 		{"www.example.com/*.log status=404\n/*.log status=404", ""},
 		{"shop.example.org/admin allow=DE", ""},
-		{guarded + "\n/admin allow=BR", ""},
+		{guarded + "\n/admin allow=DE", ""},
+		{guarded + "\n/admin allow=DE" + ann, ""},
+		{own + ann + "\n/admin" + ann, ""},
+		{own + ann + " except=DE\n/admin" + ann + " except=DE", ""},
+		{own + ann + " except=DE\n/admin" + ann, ""},
 		{guarded + "\n/admin status=404", ""},
-		{own + " rate_limit=1/1m\n/admin rate_limit=5/1m", ""},
+		{own + " rate_limit=1/1m\n/admin rate_limit=1/1m", ""},
 	} {
 		routes, err := httproute.Parse(c.routes)
 		if err != nil {

@@ -36,6 +36,7 @@ type fakePOP struct {
 }
 
 func (p *fakePOP) Picture() (acme.Picture, bool)          { return acme.Picture{Snapshot: &p.snapshot}, true }
+func (p *fakePOP) Snapshot() *mesh.Snapshot               { return &p.snapshot }
 func (*fakePOP) Now() time.Time                           { return time.Now() }
 func (*fakePOP) Write(context.Context, acme.Change) error { return nil }
 

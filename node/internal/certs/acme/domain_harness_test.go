@@ -77,7 +77,15 @@ func withoutAuthority(t *testing.T, test func(t *testing.T, m *memory)) {
 	})
 }
 
-// customers returns n domains.
+// registeredDomains returns n domains, each of another customer.
+func registeredDomains(n int) (names []string) {
+	for i := range n {
+		names = append(names, fmt.Sprintf("customer%d.example", i))
+	}
+	return names
+}
+
+// customers returns n domains under example.net.
 func customers(n int) (names []string) {
 	for i := range n {
 		names = append(names, fmt.Sprintf("c%d.example.net", i))

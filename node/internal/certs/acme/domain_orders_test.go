@@ -1,6 +1,7 @@
 package acme
 
 import (
+	"fmt"
 	"net/http"
 	"strings"
 	"testing"
@@ -110,20 +111,20 @@ func TestDomainIsDeletedAfterEightFailuresWhichAreNoFault(t *testing.T) {
 	m.wantRows(0)
 }
 
-func TestRenewalsOfTenDomainsMustFailForAFault(t *testing.T) {
+func TestFailedRenewalsOfThreeCustomersAreAFaultUntilAnOrderSucceeds(t *testing.T) {
 	t.Parallel()
 	m, authority := domainMesh(t)
 	m.alive = []string{"a"}
-	names := customers(10)
+	names := registeredDomains(4)
 	m.addIssued(names...)
+	m.after(time.Second)
 	authority.refuseOrders(http.StatusForbidden, "")
-	m.makeRenewalDue(names[:9]...)
+	m.makeRenewalDue(names[:2]...)
 	for range 4 { // with further attempts
 		m.after(30 * time.Second)
 	}
 	m.wantFaults("")
-	m.makeRenewalDue(names[9])
-	m.after(0)
+	m.makeRenewalDue(names[2])
 	m.after(0)
 	m.wantFaults("renewals")
 	m.mustServeDomain(names[0])
@@ -131,6 +132,61 @@ func TestRenewalsOfTenDomainsMustFailForAFault(t *testing.T) {
 	authority.intercept = nil
 	m.orderFor(shop)
 	m.wantFaults("")
+
+	authority.refuseOrders(http.StatusForbidden, "")
+	m.after(time.Hour) // the three fail again, but have been failing since before that success
+	m.after(time.Second)
+	for _, name := range names[:3] {
+		if row := m.domainRow(name); row.Problem == "" || !row.Ended.After(m.domainRow(shop).Ended) {
+			t.Fatalf("want another failure of %s, got %q at %s", name, row.Problem, row.Ended)
+		}
+	}
+	m.wantFaults("")
+}
+
+// refuseRenewals lets the app refuse the renewals of domains, and takes enough steps for all.
+func (m *memory) refuseRenewals(names ...string) {
+	m.t.Helper()
+	m.app.status = http.StatusNotFound
+	m.after(time.Second)
+	m.makeRenewalDue(names...)
+	for range names {
+		m.after(time.Second)
+	}
+	for _, name := range names {
+		if problem := m.domainRow(name).Problem; !strings.Contains(problem, "the app refuses") {
+			m.t.Fatalf("%s has the problem %q, want a refusal", name, problem)
+		}
+	}
+}
+
+func TestRefusedRenewalsOfATenthOfTheDomainsAreAFault(t *testing.T) {
+	t.Parallel()
+	for domains, threshold := range map[int]int{3: 3, 50: 5, 110: 10} {
+		t.Run(fmt.Sprintf("%d of %d", threshold, domains), func(t *testing.T) {
+			withoutAuthority(t, func(t *testing.T, m *memory) {
+				m.alive = []string{"a"}
+				names := registeredDomains(domains)
+				m.addIssued(names...)
+				m.refuseRenewals(names[1:threshold]...)
+				m.wantFaults("")
+				m.refuseRenewals(names[0])
+				m.wantFaults("renewals")
+				if text := m.pops["a"].DomainFaults()[0].Text; !strings.Contains(text, "the app refuses this name (status 404)") {
+					t.Errorf("want the reason in %q", text)
+				}
+			})
+		})
+	}
+}
+
+func TestRefusedRenewalsOfOneCustomerAreNoFault(t *testing.T) {
+	withoutAuthority(t, func(t *testing.T, m *memory) {
+		m.alive = []string{"a"}
+		m.addIssued(customers(12)...)
+		m.refuseRenewals(customers(12)...)
+		m.wantFaults("")
+	})
 }
 
 func TestBudgetAllows50FirstOrdersAndThenOneAMinuteAlsoAfterARestart(t *testing.T) {

@@ -22,8 +22,8 @@ func TestNamesThatTheAppIsNeverAskedAbout(t *testing.T) {
 			"": invalid, "192.0.2.7": invalid, "2001:db8::1": invalid, "*.example.org": invalid, "localhost": invalid, "co.uk": invalid,
 			"a_b.example.org": invalid, "a..example.org": invalid, "a&b=c.example.org": invalid, "a,b.example.org": invalid,
 			strings.Repeat("a.", 122) + "example.org": invalid, strings.Repeat("a", 64) + ".example.org": invalid,
-			"login.example.com": "is in example.com", "example.com": "is in example.com", "a.example.co.uk": "is in example.co.uk",
-			"a.preview.example.co.uk": "belongs to the service x",
+			"login.example.com": "have hosts in example.com,", "example.com": "have hosts in example.com,", "a.example.co.uk": "have hosts in example.co.uk,",
+			"a.preview.example.co.uk": "reserved, because a service has it",
 		} {
 			m.demand("a", name)
 			if s, _ := m.pops["a"].ExplainDomain(t.Context(), name, true); !strings.Contains(s.Problem, reason) {
