@@ -1,8 +1,8 @@
 package mesh_test
 
 import (
-	"reflect"
 	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
