@@ -75,8 +75,8 @@ func (n *serviceNames) isDomainRow(row *mesh.Cert) bool {
 }
 
 // refusal returns why no app is asked about a name, or "". The authority limits the certificates of a registered
-// domain, so customers must not order any in those of the services.
-func (n *serviceNames) refusal(name string) string {
+// domain, so customers must not order a first one in those of the services. Renewals do not count there.
+func (n *serviceNames) refusal(name string, certs mesh.Certs) string {
 	if len(n.sites) == 0 {
 		return "no site has --on-demand-tls"
 	}
@@ -88,11 +88,14 @@ func (n *serviceNames) refusal(name string) string {
 		return "this is not a domain name such as shop.example.org"
 	case n.appOf(name) != "":
 		return "this name is reserved, because a service has it"
-	case n.registered[registered]:
+	case n.registered[registered] && !hasChain(certs.Get(name)):
 		return fmt.Sprintf("this name is reserved: the services have hosts in %s, so only a service can have a name there", registered)
 	}
 	return ""
 }
+
+// hasChain reports whether a row, which may be nil, has a certificate.
+func hasChain(row *mesh.Cert) bool { return row != nil && row.Chain != "" }
 
 // maxNameBytes is the length of the longest name in DNS.
 const maxNameBytes = 253

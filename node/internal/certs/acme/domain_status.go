@@ -38,7 +38,7 @@ func (m *Manager) Domains() (sum DomainSummary) {
 	}
 	var failing []string
 	for row := range p.Snapshot.Certs.All() {
-		if !state.names.isDomainRow(row) || state.names.refusal(row.Names[0]) != "" {
+		if !state.names.isDomainRow(row) || state.names.refusal(row.Names[0], p.Snapshot.Certs) != "" {
 			continue
 		}
 		sum.Total++
@@ -65,7 +65,7 @@ func (m *Manager) stateFor(name string, p Picture, state *heldState) *heldState 
 	next := &heldState{names: state.names, rows: append(slices.Clip(state.rows), *row), chains: maps.Clone(state.chains)}
 	needed := slices.Clip(state.needed)
 	isOfService := slices.ContainsFunc(needed, func(w neededCert) bool { return w.matches(name) }) // an app can have such a name
-	if !isOfService && state.names.refusal(row.Names[0]) == "" {
+	if !isOfService && state.names.refusal(row.Names[0], p.Snapshot.Certs) == "" {
 		needed = append(needed, state.names.neededDomain(row.Names[0]))
 	}
 	next.setNeeded(needed)
@@ -83,7 +83,7 @@ func (m *Manager) ExplainDomain(ctx context.Context, name string, ask bool) (s S
 		return s, false
 	}
 	name = plainName(name)
-	s = Status{Names: []string{name}, Missing: []string{name}, IsDomain: true, Problem: state.names.refusal(name)}
+	s = Status{Names: []string{name}, Missing: []string{name}, IsDomain: true, Problem: state.names.refusal(name, p.Snapshot.Certs)}
 	firstVisit := fmt.Sprintf("its first visit orders one: point it at %s by a CNAME or ALIAS record, and open https://%s/", state.names.sites[0].Host(), name)
 	switch {
 	case s.Problem != "":
@@ -101,9 +101,9 @@ func (m *Manager) ExplainDomain(ctx context.Context, name string, ask bool) (s S
 
 // OnlyDomains returns a function that reports whether a certificate file for one name can serve only as that of a custom domain.
 func (m *Manager) OnlyDomains() func(name string) bool {
-	_, state, err := m.readRows()
+	p, state, err := m.readRows()
 	return func(name string) bool {
-		return err == nil && !state.names.servesAnyFile && state.names.refusal(name) == ""
+		return err == nil && !state.names.servesAnyFile && state.names.refusal(name, p.Snapshot.Certs) == ""
 	}
 }
 

@@ -122,8 +122,7 @@ func (m *Manager) followRows(p Picture, names *serviceNames, now time.Time) (has
 // noteLost remembers the domains that have lost their certificates since an earlier snapshot.
 func (s *domainSet) noteLost(earlier, certs mesh.Certs, names *serviceNames, now time.Time) {
 	for old, row := range certs.Since(earlier) {
-		hasChain := row != nil && row.Chain != ""
-		if old != nil && old.Chain != "" && !hasChain && names.isDomainRow(old) {
+		if hasChain(old) && !hasChain(row) && names.isDomainRow(old) {
 			s.lost[old.ID] = lostChain{*old, now}
 		}
 	}
@@ -152,7 +151,7 @@ func (m *Manager) restoreChains(ctx context.Context, p Picture, now time.Time) b
 	for id, lost := range m.domains.lost {
 		c, row := m.held.sealedCert(lost.row.Chain, p.Snapshot.Certs), p.Snapshot.Certs.Get(lost.row.Names...)
 		switch {
-		case c.sealed == "" || row != nil && row.Chain != "":
+		case c.sealed == "" || hasChain(row):
 			delete(m.domains.lost, id)
 		case !c.isValid(now) || c.key == lost.row.Orders.RevokedKey:
 			_ = m.write(ctx, Change{DeletedKeys: p.keyCopies(c.chain)}) // the next step tries again
@@ -198,7 +197,7 @@ func (m *Manager) visit(p Picture, d *domain, change *Change, now time.Time) (t 
 	if m.deletedCopies[current.key] { // the new copy may be unreadable too
 		current, _ = m.openDomain(current)
 	}
-	isValid, isWanted := current.isValid(now), s.names.refusal(row.Names[0]) == ""
+	isValid, isWanted := current.isValid(now), s.names.refusal(row.Names[0], p.Snapshot.Certs) == ""
 	if isValid {
 		m.shareDomainKey(p, current, change.Keys)
 	}

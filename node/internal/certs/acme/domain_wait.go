@@ -34,7 +34,7 @@ func (m *Manager) Demand(ctx context.Context, site *mesh.Service, name string, c
 		return decided
 	}
 	state := m.held.load(snap, m.mesh.Now())
-	if state.names.refusal(name) != "" || state.isFull(snap.Certs) {
+	if state.names.refusal(name, snap.Certs) != "" || state.isFull(snap.Certs) {
 		return decided
 	}
 	if _, isSynced := m.mesh.Picture(); !isSynced { // the row may be on its way
@@ -89,7 +89,7 @@ func (m *Manager) isOnItsWay(name string) bool {
 	if leaf, err := parseLeaf(row.Chain); err == nil && now.Before(leaf.NotAfter) {
 		return true
 	}
-	if row.Failures > 0 || m.held.load(snap, now).names.refusal(name) != "" {
+	if row.Failures > 0 || m.held.load(snap, now).names.refusal(name, snap.Certs) != "" {
 		return false
 	}
 	isPaused := m.budget.nextOrder().After(now) || m.tasks.isPaused(now) || m.domainTasks.isPaused(now)

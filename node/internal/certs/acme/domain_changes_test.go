@@ -1,0 +1,32 @@
+package acme
+
+import (
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestNewServiceInTheRegisteredDomainRefusesOnlyFirstOrders(t *testing.T) {
+	t.Parallel()
+	const old, waiting = "old.example.org", "waiting.example.org"
+	m, _ := domainMesh(t)
+	first, pop := m.orderFor(old), m.pops["a"]
+	m.addWaiting(waiting)
+	m.preview = []string{"blog.example.org"}
+	m.makeRenewalDue(old)
+	m.after(time.Second)
+	if m.mustServeDomain(old) == first {
+		t.Error("the domain was not renewed")
+	}
+	if total, err := pop.Domains().Total, pop.Renew(t.Context(), old); total != 1 || err != nil || len(pop.List(old)) != 1 {
+		t.Errorf("%d domains, the list %+v, and Renew returns %v", total, pop.List(old), err)
+	}
+	m.demand("a", waiting)
+	if s, _ := pop.ExplainDomain(t.Context(), waiting, true); m.domainRow(waiting).ID != "" || !strings.Contains(s.Problem, "reserved") {
+		t.Errorf("a name without a certificate has the row %+v and the problem %q", m.domainRow(waiting), s.Problem)
+	}
+	m.preview = []string{"*.example.org"}
+	if total := pop.Domains().Total; total != 0 {
+		t.Errorf("%d domains, although a service has a wildcard for the name", total)
+	}
+}
