@@ -17,7 +17,6 @@ import (
 	"github.com/edgeproxy/edgeproxy/mesh/httproute"
 	"github.com/edgeproxy/edgeproxy/node/internal/certs/acme"
 	"github.com/edgeproxy/edgeproxy/node/internal/certs/certstore"
-	"golang.org/x/net/idna"
 )
 
 // OrderedPrefix begins the name by which the store and the status know an ordered certificate.
@@ -93,10 +92,7 @@ func (c *Certificates) CertificatesFor(ctx context.Context, q api.CertificateQue
 	if n := utf8.RuneCountInString(q.Name); n == 0 || n > mesh.MaxName {
 		return nil, &mesh.FieldError{Field: "name", Message: fmt.Sprintf("give a host name or an app of 1 to %d characters", mesh.MaxName)}
 	}
-	all, host := orderStates(c.manager.List(q.Name)), asciiName(q.Name)
-	if len(all) == 0 {
-		all = orderStates(c.manager.List(host))
-	}
+	all, host := orderStates(c.manager.List(q.Name)), acme.ASCIIName(q.Name)
 	for _, file := range c.fileStates() {
 		if slices.ContainsFunc(file.Names, func(name string) bool { return httproute.Pattern{Host: name}.HasHost(host) }) {
 			all = append(all, file)
@@ -111,15 +107,6 @@ func (c *Certificates) CertificatesFor(ctx context.Context, q api.CertificateQue
 		return orderStates([]acme.Status{domain}), nil
 	}
 	return nil, fmt.Errorf("certificate for %q %w: \"edgeproxy cert list\" shows the names", mesh.Shorten(q.Name, maxName), api.ErrNotFound)
-}
-
-// asciiName returns a host name as handshakes have it: in lower case, and in Punycode.
-func asciiName(name string) string {
-	name = strings.ToLower(strings.TrimSuffix(strings.TrimSpace(name), "."))
-	if ascii, err := idna.Lookup.ToASCII(name); err == nil {
-		return ascii
-	}
-	return name
 }
 
 // fileStates returns the certificate files, with their problems.

@@ -30,3 +30,20 @@ func TestNewServiceInTheRegisteredDomainRefusesOnlyFirstOrders(t *testing.T) {
 		t.Errorf("%d domains, although a service has a wildcard for the name", total)
 	}
 }
+
+func TestListRenewAndRevokeTakeANameInUnicode(t *testing.T) {
+	t.Parallel()
+	const typed, name = "Bücher.example.org.", "xn--bcher-kva.example.org"
+	m, _ := domainMesh(t)
+	first, pop := m.orderFor(name), m.pops["a"]
+	if err := pop.Renew(t.Context(), typed); err != nil || len(pop.List(typed)) != 1 {
+		t.Fatalf("the list %+v, and Renew returns %v", pop.List(typed), err)
+	}
+	m.after(time.Second)
+	if m.mustServeDomain(name) == first {
+		t.Error("the domain was not renewed")
+	}
+	if revoked, err := pop.Revoke(t.Context(), Revocation{Name: typed}); len(revoked) != 1 || err != nil {
+		t.Errorf("%d certificates were revoked: %v", len(revoked), err)
+	}
+}

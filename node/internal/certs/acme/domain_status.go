@@ -58,7 +58,7 @@ func (m *Manager) Domains() (sum DomainSummary) {
 
 // stateFor returns state with the custom domain of this name added, if that has a row.
 func (m *Manager) stateFor(name string, p Picture, state *heldState) *heldState {
-	row := p.Snapshot.Certs.Get(plainName(name))
+	row := p.Snapshot.Certs.Get(ASCIIName(name))
 	if row == nil || !state.names.isDomainRow(row) {
 		return state
 	}
@@ -82,7 +82,7 @@ func (m *Manager) ExplainDomain(ctx context.Context, name string, ask bool) (s S
 	if err != nil || len(state.names.sites) == 0 {
 		return s, false
 	}
-	name = plainName(name)
+	name = ASCIIName(name)
 	s = Status{Names: []string{name}, Missing: []string{name}, IsDomain: true, Problem: state.names.refusal(name, p.Snapshot.Certs)}
 	firstVisit := fmt.Sprintf("its first visit orders one: point it at %s by a CNAME or ALIAS record, and open https://%s/", state.names.sites[0].Host(), name)
 	switch {

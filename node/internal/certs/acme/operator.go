@@ -12,6 +12,7 @@ import (
 
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/mholt/acmez/v3/acme"
+	"golang.org/x/net/idna"
 )
 
 // ErrNoCertificate means that no ordered certificate has the name that an operator gave.
@@ -86,12 +87,18 @@ func (w neededCert) isSharedBy(name string) bool {
 
 // hasName reports whether one of the patterns is good for a name as people type it.
 func hasName(patterns []string, name string) bool {
-	name = plainName(name)
+	name = ASCIIName(name)
 	return slices.ContainsFunc(patterns, func(pattern string) bool { return covers(pattern, name) })
 }
 
-// plainName returns a host name that people have typed as the rows have it.
-func plainName(name string) string { return strings.ToLower(strings.TrimSuffix(name, ".")) }
+// ASCIIName returns a host name that people have typed as rows and handshakes have it: in lower case, and in Punycode.
+func ASCIIName(name string) string {
+	name = strings.ToLower(strings.TrimSuffix(strings.TrimSpace(name), "."))
+	if ascii, err := idna.Lookup.ToASCII(name); err == nil {
+		return ascii
+	}
+	return name
+}
 
 // checkStep returns the first words of Status.Step for a row with challenges. The row does not say when a wait has ended.
 func (p *Picture) checkStep(row mesh.Cert) string {
