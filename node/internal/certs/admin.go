@@ -157,6 +157,9 @@ func (c *Certificates) RenewCertificates(ctx context.Context, r api.Renewal) ([]
 	case errors.Is(err, acme.ErrNoCertificate) && r.Name == "":
 		return nil, fmt.Errorf("ACME certificates %w: no service has --cert acme", api.ErrNotFound)
 	case errors.Is(err, acme.ErrNoCertificate):
+		if domain, _ := c.manager.ExplainDomain(ctx, r.Name, false); domain.Leaf != nil {
+			return nil, fmt.Errorf("%w: %s", api.ErrConflict, domain.Problem)
+		}
 		return nil, fmt.Errorf("ACME certificate for %q %w: \"edgeproxy cert list\" shows the names", mesh.Shorten(r.Name, maxName), api.ErrNotFound)
 	}
 	return orderStates(c.manager.List(r.Name)), err

@@ -47,3 +47,18 @@ func TestListRenewAndRevokeTakeANameInUnicode(t *testing.T) {
 		t.Errorf("%d certificates were revoked: %v", len(revoked), err)
 	}
 }
+
+func TestDomainOfASiteWithoutTheOptionIsShownAsNotRenewed(t *testing.T) {
+	withoutAuthority(t, func(t *testing.T, m *memory) {
+		m.addIssued(shop)
+		m.askPath = ""
+		s, ok := m.pops["a"].ExplainDomain(t.Context(), shop, true)
+		if !ok || s.Leaf == nil || len(s.Missing) > 0 || !strings.Contains(s.Problem, "not renewed, because no site has --on-demand-tls") {
+			t.Errorf("found: %t, %+v", ok, s)
+		}
+		m.names = []string{www}
+		if s, ok := m.pops["a"].ExplainDomain(t.Context(), shop, true); ok {
+			t.Errorf("no site serves the domain, but it is shown: %+v", s)
+		}
+	})
+}

@@ -75,14 +75,17 @@ func (m *Manager) stateFor(name string, p Picture, state *heldState) *heldState 
 	return next
 }
 
-// ExplainDomain returns why a name that List does not know has no certificate. If ask is set, it asks the app, and orders
-// nothing. It returns false if no site has custom domains.
+// ExplainDomain returns why a name that List does not know gets no certificate. If ask is set, it asks the app, and orders
+// nothing. It returns false if no site asks for custom domains or still serves this one.
 func (m *Manager) ExplainDomain(ctx context.Context, name string, ask bool) (s Status, ok bool) {
 	p, state, err := m.readRows()
-	if err != nil || len(state.names.sites) == 0 {
+	if err != nil {
 		return s, false
 	}
 	name = ASCIIName(name)
+	if len(state.names.sites) == 0 {
+		return p.leftoverDomain(name, state.names)
+	}
 	s = Status{Names: []string{name}, Missing: []string{name}, IsDomain: true, Problem: state.names.refusal(name, p.Snapshot.Certs)}
 	firstVisit := fmt.Sprintf("its first visit orders one: point it at %s by a CNAME or ALIAS record, and open https://%s/", state.names.sites[0].Host(), name)
 	switch {
@@ -97,6 +100,17 @@ func (m *Manager) ExplainDomain(ctx context.Context, name string, ask bool) (s S
 		s.Problem = cmp.Or(m.asker.askAll(ctx, state.names.sites, name).reason, "the app allows this name, which has no certificate yet; "+firstVisit)
 	}
 	return s, true
+}
+
+// leftoverDomain returns a domain that a site still serves after it has lost the option on_demand_tls.
+func (p *Picture) leftoverDomain(name string, names *serviceNames) (s Status, ok bool) {
+	row := p.cert([]string{name})
+	leaf, err := parseLeaf(row.Chain)
+	if err != nil || !names.isDomainRow(&row) || len(servedNames(leaf, p.Snapshot)) == 0 {
+		return s, false
+	}
+	return Status{Names: row.Names, Leaf: leaf, Revoked: fingerprint(leaf) == row.Orders.RevokedKey, IsDomain: true,
+		Problem: "the certificate is not renewed, because no site has --on-demand-tls"}, true
 }
 
 // OnlyDomains returns a function that reports whether a certificate file for one name can serve only as that of a custom domain.
