@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/edgeproxy/edgeproxy/crdt/sqlite"
+	"github.com/edgeproxy/edgeproxy/geo/steering"
 	"github.com/edgeproxy/edgeproxy/gossip/poptags"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/node/internal/certs/acme"
@@ -49,6 +50,11 @@ func (m *Mesh) Picture() (p acme.Picture, ok bool) {
 				p.WithDNS = append(p.WithDNS, x.Name)
 			}
 			p.MixedDirectories = p.MixedDirectories || x.Tags[poptags.ACME] != m.directory
+		}
+	}
+	for _, x := range pops.WithSelf(pops.Alive) {
+		if x.State == steering.Failing {
+			p.Failing = append(p.Failing, x.Name)
 		}
 	}
 	return p, r.Ready() || time.Since(m.Started) > aloneAfter

@@ -76,6 +76,7 @@ type Picture struct {
 	Keys             map[string]ed25519.PublicKey // of the POPs that may have private keys, by name
 	Alive            []string                     // POPs that can place orders, this one included
 	WithDNS          []string                     // those of Alive that have a DNS provider
+	Failing          []string                     // those of Alive that report a fault, such as a full disk
 	Away             []string                     // POPs that do not answer, but may come back
 	HTTP             bool                         // this POP answers with ServeHTTP
 	MixedDirectories bool                         // a POP of Alive may use another directory than this one

@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/edgeproxy/edgeproxy/mesh"
 )
 
 func TestNewServiceInTheRegisteredDomainRefusesOnlyFirstOrders(t *testing.T) {
@@ -59,6 +61,49 @@ func TestDomainOfASiteWithoutTheOptionIsShownAsNotRenewed(t *testing.T) {
 		m.names = []string{www}
 		if s, ok := m.pops["a"].ExplainDomain(t.Context(), shop, true); ok {
 			t.Errorf("no site serves the domain, but it is shown: %+v", s)
+		}
+	})
+}
+
+// fullDisk is the mesh as all POPs see it while one of them is failing.
+type fullDisk struct {
+	*memory
+	pop string
+}
+
+func (f fullDisk) Picture() (Picture, bool) {
+	p, ok := f.memory.Picture()
+	p.Failing = []string{f.pop}
+	return p, ok
+}
+
+func (m *memory) fillDisk(pop string) {
+	for _, manager := range m.pops {
+		manager.mesh = fullDisk{m, pop}
+	}
+}
+
+func TestFirstOrderDoesNotWaitForAFailingPOP(t *testing.T) {
+	t.Parallel()
+	m, authority := domainMesh(t)
+	ranked := rankPOPs(mesh.CertID([]string{shop}), m.alive)
+	m.fillDisk(ranked[0])
+	m.orderFor(shop)
+	authority.wantIssued(t, 2)
+	if got := m.domainRow(shop).POP; got != ranked[1] {
+		t.Errorf("POP %s has ordered, want the second of %v", got, ranked)
+	}
+}
+
+func TestFailingPOPNamesItsFaultInsteadOfTheCustomersDNS(t *testing.T) {
+	withoutAuthority(t, func(t *testing.T, m *memory) {
+		m.fillDisk("a")
+		for pop, want := range map[string]string{"a": "POP a cannot store one", "b": "point it at"} {
+			for _, ask := range []bool{false, true} {
+				if s, _ := m.pops[pop].ExplainDomain(t.Context(), shop, ask); !strings.Contains(s.Problem, want) {
+					t.Errorf("%q, want %q", s.Problem, want)
+				}
+			}
 		}
 	})
 }

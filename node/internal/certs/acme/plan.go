@@ -51,6 +51,7 @@ func (p *Picture) isResponsible(self string, c mesh.Cert) bool {
 
 // turn returns how many of the candidates come before self when an order is due. A POP whose order has failed comes
 // last. It stays first if it got a certificate for some names, because only its account has their proofs.
+// Failing POPs come after all others, because they can hardly store an order.
 func (p *Picture) turn(candidates []string, self string, c mesh.Cert) int {
 	ranked := rankPOPs(c.ID, p.Alive)
 	if first := slices.Index(ranked, c.POP); first >= 0 && c.Failures > 0 {
@@ -60,7 +61,15 @@ func (p *Picture) turn(candidates []string, self string, c mesh.Cert) int {
 		ranked = slices.Concat(ranked[first:], ranked[:first])
 	}
 	ranked = slices.DeleteFunc(ranked, func(pop string) bool { return !slices.Contains(candidates, pop) })
-	return slices.Index(ranked, self)
+	var healthy, failing []string
+	for _, pop := range ranked {
+		if slices.Contains(p.Failing, pop) {
+			failing = append(failing, pop)
+		} else {
+			healthy = append(healthy, pop)
+		}
+	}
+	return slices.Index(append(healthy, failing...), self)
 }
 
 // gaveCertificate reports whether the last order of a row ended with a certificate.
