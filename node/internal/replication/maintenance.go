@@ -16,11 +16,11 @@ const (
 	releaseInterval      = 500 * time.Millisecond // for quarantined records whose time may have come, and for POPs that were forgotten
 	keyReleaseInterval   = 5 * time.Second        // for releaseKeysOfSilentPOPs, which may read the whole quarantine
 	checkInterval        = time.Minute            // for triggers, rows against their records, and deletes that every POP has seen
-	checkDelayPerBackend = 30 * time.Millisecond  // for each backend above maxOftenChecked: a thousandth of a core
+	checkDelayPerRow     = 30 * time.Millisecond  // for each row above maxOftenChecked: a thousandth of a core
 	damagedCheckInterval = 5 * time.Second        // while other POPs have records that are damaged here
 )
 
-// maxOftenChecked is the largest number of backends whose rows are compared with their records at each checkInterval.
+// maxOftenChecked is the largest number of rows of backends and certificates that are compared with their records at each checkInterval.
 const maxOftenChecked = 10_000
 
 // runMaintenance does the periodic tasks until ctx ends. The first check comes at once,
@@ -88,7 +88,14 @@ func (r *Replication) checkRows(ctx context.Context) (next time.Duration, spares
 	if err != nil {
 		return checkInterval, time.Time{}
 	}
-	return checkInterval, time.Now().Add(time.Duration(r.db.Router.Snapshot().Backends.Len()-maxOftenChecked) * checkDelayPerBackend)
+	snap := r.db.Router.Snapshot()
+	return checkInterval, time.Now().Add(rowCheckDelay(snap.Backends.Len(), snap.Certs.Len(), len(r.POPs().Peers)+1))
+}
+
+// rowCheckDelay returns the least time between two checks of the rows. A certificate has two rows, and one for each POP's copy of its key.
+func rowCheckDelay(backends, certs, pops int) time.Duration {
+	rows := backends + certs*(2+pops)
+	return time.Duration(max(rows-maxOftenChecked, 0)) * checkDelayPerRow
 }
 
 func (r *Replication) logRetry(ctx context.Context, task string, err error) {
