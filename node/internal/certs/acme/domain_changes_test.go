@@ -1,6 +1,8 @@
 package acme
 
 import (
+	"context"
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -95,14 +97,19 @@ func TestFirstOrderDoesNotWaitForAFailingPOP(t *testing.T) {
 	}
 }
 
+// noWrites is the mesh of a POP that has not noticed yet that its disk is full.
+type noWrites struct{ *memory }
+
+func (noWrites) Write(context.Context, Change) error { return errors.New("disk is full") }
+
 func TestFailingPOPNamesItsFaultInsteadOfTheCustomersDNS(t *testing.T) {
 	withoutAuthority(t, func(t *testing.T, m *memory) {
 		m.fillDisk("a")
-		for pop, want := range map[string]string{"a": "POP a cannot store one", "b": "point it at"} {
-			for _, ask := range []bool{false, true} {
-				if s, _ := m.pops[pop].ExplainDomain(t.Context(), shop, ask); !strings.Contains(s.Problem, want) {
-					t.Errorf("%q, want %q", s.Problem, want)
-				}
+		m.pops["b"].mesh = noWrites{m}
+		m.demand("b", shop)
+		for pop, want := range map[string]string{"a": "POP a has failed to write", "b": "POP b has failed to write", "c": "point it at"} {
+			if s, _ := m.pops[pop].ExplainDomain(t.Context(), shop, true); !strings.Contains(s.Problem, want) {
+				t.Errorf("%q, want %q", s.Problem, want)
 			}
 		}
 	})

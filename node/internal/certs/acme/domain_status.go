@@ -88,8 +88,8 @@ func (m *Manager) ExplainDomain(ctx context.Context, name string, ask bool) (s S
 	}
 	s = Status{Names: []string{name}, Missing: []string{name}, IsDomain: true, Problem: state.names.refusal(name, p.Snapshot.Certs)}
 	firstVisit := fmt.Sprintf("its first visit orders one: point it at %s by a CNAME or ALIAS record, and open https://%s/", state.names.sites[0].Host(), name)
-	if slices.Contains(p.Failing, m.cfg.Node) {
-		firstVisit = fmt.Sprintf(`a visit orders one, but POP %s cannot store one now: it has a fault such as a full disk, which "edgeproxy status" shows`, m.cfg.Node)
+	if m.writeFails.Load() || slices.Contains(p.Failing, m.cfg.Node) {
+		firstVisit = fmt.Sprintf("its next visit tries to order one, but POP %s has failed to write to its database, whose disk may be full", m.cfg.Node)
 	}
 	switch {
 	case s.Problem != "":
