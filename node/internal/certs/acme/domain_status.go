@@ -38,7 +38,7 @@ func (m *Manager) Domains() (sum DomainSummary) {
 	}
 	var failing []string
 	for row := range p.Snapshot.Certs.All() {
-		if !state.names.isDomainRow(row) || state.names.refusal(row.Names[0]) != "" {
+		if !state.names.isDomainRow(row) || state.names.refusal(row.Names[0], p.Snapshot.Certs) != "" {
 			continue
 		}
 		sum.Total++
@@ -58,14 +58,14 @@ func (m *Manager) Domains() (sum DomainSummary) {
 
 // stateFor returns state with the custom domain of this name added, if that has a row.
 func (m *Manager) stateFor(name string, p Picture, state *heldState) *heldState {
-	row := p.Snapshot.Certs.Get(plainName(name))
+	row := p.Snapshot.Certs.Get(ASCIIName(name))
 	if row == nil || !state.names.isDomainRow(row) {
 		return state
 	}
 	next := &heldState{names: state.names, rows: append(slices.Clip(state.rows), *row), chains: maps.Clone(state.chains)}
 	needed := slices.Clip(state.needed)
 	isOfService := slices.ContainsFunc(needed, func(w neededCert) bool { return w.matches(name) }) // an app can have such a name
-	if !isOfService && state.names.refusal(row.Names[0]) == "" {
+	if !isOfService && state.names.refusal(row.Names[0], p.Snapshot.Certs) == "" {
 		needed = append(needed, state.names.neededDomain(row.Names[0]))
 	}
 	next.setNeeded(needed)
@@ -75,16 +75,22 @@ func (m *Manager) stateFor(name string, p Picture, state *heldState) *heldState 
 	return next
 }
 
-// ExplainDomain returns why a name that List does not know has no certificate. If ask is set, it asks the app, and orders
-// nothing. It returns false if no site has custom domains.
+// ExplainDomain returns why a name that List does not know gets no certificate. If ask is set, it asks the app, and orders
+// nothing. It returns false if no site asks for custom domains or still serves this one.
 func (m *Manager) ExplainDomain(ctx context.Context, name string, ask bool) (s Status, ok bool) {
 	p, state, err := m.readRows()
-	if err != nil || len(state.names.sites) == 0 {
+	if err != nil {
 		return s, false
 	}
-	name = plainName(name)
-	s = Status{Names: []string{name}, Missing: []string{name}, IsDomain: true, Problem: state.names.refusal(name)}
+	name = ASCIIName(name)
+	if len(state.names.sites) == 0 {
+		return p.leftoverDomain(name, state.names)
+	}
+	s = Status{Names: []string{name}, Missing: []string{name}, IsDomain: true, Problem: state.names.refusal(name, p.Snapshot.Certs)}
 	firstVisit := fmt.Sprintf("its first visit orders one: point it at %s by a CNAME or ALIAS record, and open https://%s/", state.names.sites[0].Host(), name)
+	if m.writeFails.Load() || slices.Contains(p.Failing, m.cfg.Node) {
+		firstVisit = fmt.Sprintf("its next visit tries to order one, but POP %s has failed to write to its database, whose disk may be full", m.cfg.Node)
+	}
 	switch {
 	case s.Problem != "":
 	case state.isFull(p.Snapshot.Certs):
@@ -99,11 +105,22 @@ func (m *Manager) ExplainDomain(ctx context.Context, name string, ask bool) (s S
 	return s, true
 }
 
+// leftoverDomain returns a domain that a site still serves after it has lost the option on_demand_tls.
+func (p *Picture) leftoverDomain(name string, names *serviceNames) (s Status, ok bool) {
+	row := p.cert([]string{name})
+	leaf, err := parseLeaf(row.Chain)
+	if err != nil || !names.isDomainRow(&row) || len(servedNames(leaf, p.Snapshot)) == 0 {
+		return s, false
+	}
+	return Status{Names: row.Names, Leaf: leaf, Revoked: fingerprint(leaf) == row.Orders.RevokedKey, IsDomain: true,
+		Problem: "the certificate is not renewed, because no site has --on-demand-tls"}, true
+}
+
 // OnlyDomains returns a function that reports whether a certificate file for one name can serve only as that of a custom domain.
 func (m *Manager) OnlyDomains() func(name string) bool {
-	_, state, err := m.readRows()
+	p, state, err := m.readRows()
 	return func(name string) bool {
-		return err == nil && !state.names.servesAnyFile && state.names.refusal(name) == ""
+		return err == nil && !state.names.servesAnyFile && state.names.refusal(name, p.Snapshot.Certs) == ""
 	}
 }
 
