@@ -72,13 +72,15 @@ func (p *Plan) checkDNS(ctx context.Context) error {
 	return nil
 }
 
-// checkCertificate returns an error while the ordered certificate lacks a requested host.
+// checkCertificate returns an error while the ordered certificate lacks a requested host. Custom domains do not count.
 func (p *Plan) checkCertificate(ctx context.Context, pop *api.Client) error {
 	all, err := pop.Certificates(ctx)
 	isRequested := func(host string) bool { return slices.Contains(p.request.Hosts, host) }
 	for _, c := range all {
-		switch isIssued := c.Issuer != "" && !slices.ContainsFunc(c.Missing, isRequested); {
-		case isIssued || !slices.Contains(c.Apps, p.Site.App):
+		isIssued := c.Issuer != "" && !slices.ContainsFunc(c.Missing, isRequested)
+		isOfDomains := c.Domain || c.Domains != nil
+		switch {
+		case isIssued || isOfDomains || !slices.Contains(c.Apps, p.Site.App):
 		case c.Problem != "" && c.Step == "":
 			return fmt.Errorf("%w: %s\nwhen you have corrected the cause, order again:\n  edgeproxy cert renew %s",
 				ErrOrderFailed, c.Problem, shellescape.Quote(p.Site.App))

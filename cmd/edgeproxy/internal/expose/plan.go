@@ -162,6 +162,8 @@ func (p *Plan) checkSite() error {
 	switch lacking := strings.Join(p.hostsBeyond(s), ","); {
 	case lacking != "":
 		return p.refuse("has only some of these names; first add the others", set+" --add-host "+shellescape.Quote(lacking))
+	case p.request.Hosts[0] == anyHost && s.Cert == mesh.SourceACME:
+		return p.refuse("has the host * only for custom domains; give --host, or add a backend to it", p.addCommand(s.App))
 	case slices.ContainsFunc(p.request.Listen, func(addr string) bool { return !slices.Contains(s.Listen, addr) }):
 		return p.refuse("has this name, but listens at "+strings.Join(s.Listen, ", ")+"; to add a backend to it", p.addCommand(s.App))
 	case s.Private:

@@ -1,6 +1,8 @@
 package expose
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/api"
@@ -28,5 +30,15 @@ func TestPlansOfTwoPOPsMeet(t *testing.T) {
 		if mixesKinds := r.Files != ""; mixesKinds != (err != nil) {
 			t.Errorf("a port meets %+v: error %v", r, err)
 		}
+	}
+}
+
+func TestSiteWithCustomDomainsNeedsItsHost(t *testing.T) {
+	rows := Rows{Services: []api.Service{{App: "shop", HTTP: "1.1", Listen: []string{":443"}, SNI: []string{"example.com", "*"}, Cert: "acme"}}}
+	if _, err := NewPlan(Request{Addr: "127.0.0.1:3000", Hosts: []string{anyHost}}, rows); !strings.Contains(fmt.Sprint(err), "give --host") {
+		t.Errorf("without a host: %v", err)
+	}
+	if _, err := NewPlan(Request{Addr: "127.0.0.1:3000", Hosts: []string{"example.com"}}, rows); err != nil {
+		t.Errorf("with its host: %v", err)
 	}
 }
