@@ -24,6 +24,8 @@ func newProbe(c *cli) *cobra.Command {
 names of each service, and the target of each route. Each step has a timeout of
 8 s. If a step fails, the exit code is 1, unless the POP is in maintenance.
 A POP behind NAT is left out, unless it has a public_addr or is the one asked.
+To test a custom domain, give it in the place of APP. Like any visit, that can
+order its certificate.
 
   dns      time to resolve the name; * if the answer lacks this address
   tls      time of the handshake; the certificate must be valid for the name
@@ -46,11 +48,16 @@ After a hit, a second request bypasses the cache to reach the app.` + runningHel
 
 func (t *target) probe(ctx context.Context, pop *api.Client, app string) (printErr error) {
 	var all []probe.Result
-	err := probe.Run(ctx, pop, app, func(rows []probe.Result) {
-		if all = append(all, rows...); !t.cli.json && len(rows) > 0 {
+	done := func(rows []probe.Result) {
+		all = append(all, rows...)
+		if !t.cli.json && len(rows) > 0 {
 			printErr = t.cli.printProbes(rows)
 		}
-	})
+	}
+	err := probe.Run(ctx, pop, app, done)
+	if err == nil && len(all) == 0 {
+		err = probe.Domain(ctx, pop, withoutURL(app), done)
+	}
 	if err != nil || len(all) == 0 {
 		return cmp.Or(err, fmt.Errorf("no listener serves %s: see \"edgeproxy service list\"", cmp.Or(app, "any app")))
 	}

@@ -126,7 +126,7 @@ func (r *Running) Services(ctx context.Context) ([]api.Service, error) {
 		s := &all[i]
 		s.Connections = open[s.App]
 		if mesh.Mode(s.Mode) == mesh.TLSTerminate {
-			s.CertUntil = r.Parts.Certificates.FirstEnd(s.SNI)
+			s.CertUntil = r.Parts.Certificates.FirstEnd(mesh.OwnNames(s.SNI, s.Cert))
 		}
 		for _, f := range faults {
 			if f.App == s.App {

@@ -66,15 +66,24 @@ func Run(ctx context.Context, client *api.Client, app string, done func([]Result
 	if err != nil {
 		return err
 	}
+	m.probeApp(ctx, services, app, done)
+	return nil
+}
+
+func (m *prober) probeApp(ctx context.Context, services []api.Service, app string, done func([]Result)) {
 	apps := []string{app}
 	for _, s := range services {
+		names := mesh.OwnNames(s.SNI, s.Cert)
+		if len(names) == 0 {
+			names = []string{""}
+		}
 		own := dispatch.Own(m.snap, s.App)
 		leadsThere := app == "" || own.Names(app)
 		for _, r := range targetRoutes(own.Site.Routes) {
 			isWanted := leadsThere || r.LoginApp() == app || dispatch.To(m.snap, own.Site, r.Target()).Names(app)
 			isProbedBelow := leadsThere && r.Target() == "" && r.Pattern == httproute.Pattern{Path: "/"}
 			if len(s.Listen) > 0 && isWanted && !isProbedBelow {
-				done(m.probe(ctx, s, cmp.Or(r.Host, append(s.SNI, "")[0]), r.Path, func(api.POPInfo) string { return s.Listen[0] }))
+				done(m.probe(ctx, s, cmp.Or(r.Host, names[0]), r.Path, func(api.POPInfo) string { return s.Listen[0] }))
 			}
 		}
 		if s.Private || !leadsThere {
@@ -82,8 +91,8 @@ func Run(ctx context.Context, client *api.Client, app string, done func([]Result
 		}
 		apps = append(apps, s.App)
 		for _, listen := range s.Listen {
-			for i := range min(max(len(s.SNI), 1), maxNames) {
-				done(m.probe(ctx, s, append(s.SNI, "")[i], "", func(api.POPInfo) string { return listen }))
+			for _, name := range names[:min(len(names), maxNames)] {
+				done(m.probe(ctx, s, name, "", func(api.POPInfo) string { return listen }))
 			}
 		}
 	}
@@ -98,7 +107,6 @@ func Run(ctx context.Context, client *api.Client, app string, done func([]Result
 		}
 		return ""
 	}))
-	return nil
 }
 
 // targetRoutes returns one route of a service for each target, an open one if there is any, and one for each path of a login server.

@@ -4,11 +4,13 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"strings"
 	"testing"
 
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
+	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
 	"github.com/edgeproxy/edgeproxy/mesh/httproute"
 )
 
@@ -71,5 +73,33 @@ func TestEachPathOfALoginServerIsProbedOnce(t *testing.T) {
 	list, err := httproute.Parse("/a forward_auth=sso/\n/b forward_auth=sso/\n/c forward_auth=sso/ping")
 	if got := targetRoutes(list); len(got) != 2 || got[1].Path != "/c" {
 		t.Errorf("got %v, %v", got, err)
+	}
+}
+
+// proberBehindNAT returns a prober that has results without connecting, because its only address is behind NAT.
+func proberBehindNAT(services []api.Service) *prober {
+	far := api.POPInfo{Node: "us", Addrs: []netip.Addr{netip.MustParseAddr("127.0.0.1")}, BehindNAT: true}
+	return &prober{snap: dispatch.FromAPI(services), pops: []api.POPInfo{{Node: "eu"}, far}}
+}
+
+func site(app, cert string, names ...string) api.Service {
+	return api.Service{App: app, Mode: "tls-terminate", HTTP: "1.1", Listen: []string{":443"}, SNI: names, Cert: cert}
+}
+
+func TestAsteriskForCustomDomainsIsNotProbed(t *testing.T) {
+	for want, s := range map[string]api.Service{
+		"a.test *.a.test ": site("shop", "acme", "*", "a.test", "*.a.test"),
+		"a.test * ":        site("shop", "self-signed", "a.test", "*"),
+		"* ":               site("shop", "acme", "*"), // that site is broken
+	} {
+		got, services := "", []api.Service{s}
+		proberBehindNAT(services).probeApp(t.Context(), services, "", func(rows []Result) {
+			for _, r := range rows {
+				got += r.Name + " "
+			}
+		})
+		if got != want {
+			t.Errorf("probed %q, want %q", got, want)
+		}
 	}
 }
