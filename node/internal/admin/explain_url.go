@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 
+	"al.essio.dev/pkg/shellescape"
 	"github.com/edgeproxy/edgeproxy/api"
 	"github.com/edgeproxy/edgeproxy/mesh"
 	"github.com/edgeproxy/edgeproxy/mesh/dispatch"
@@ -52,12 +53,21 @@ func explainURL(ctx context.Context, pop explainer, client netip.Addr, address s
 	if u.Scheme == "http" && len(site.Service.SNI) > 0 && site.Service.ServePlain {
 		e.Conditions = append(e.Conditions, pop.explainProxyHeader(client)...)
 	}
+	if host := dispatch.Host(u); u.Scheme == "https" && isCustomDomain(site.Service, host) {
+		e.Conditions = append(e.Conditions, `This is a custom domain, which is served only if it has a certificate: "edgeproxy cert list `+shellescape.Quote(host)+`".`)
+	}
 	for _, other := range matches {
 		if other.Service != site.Service {
 			e.Conditions = append(e.Conditions, fmt.Sprintf("This applies at %s. At %s, the service %s gets the request.", site.Addr, other.Addr, other.Service.App))
 		}
 	}
 	return e, err
+}
+
+// isCustomDomain reports whether a site needs the certificate of a custom domain for a host, also after the option is turned off.
+func isCustomDomain(site *mesh.Service, host string) bool {
+	_, err := netip.ParseAddr(host)
+	return err != nil && site.ServesDomains() && !site.HasName(host)
 }
 
 // explainAtSite is explainURL for a request that reaches the service s.

@@ -53,7 +53,7 @@ func checkDomains(s *mesh.Service) error {
 	default:
 		need = `the host "*" beside the site's own hosts`
 	}
-	return &mesh.FieldError{Field: "on_demand_tls", Message: "needs " + need + "; an empty value turns it off"}
+	return &mesh.FieldError{Field: "on_demand_tls", Message: "needs " + need + "; to turn it off, use --on-demand-tls off"}
 }
 
 // CheckDomainRoutes returns an error if a change lets custom domains avoid the guard of a route.
