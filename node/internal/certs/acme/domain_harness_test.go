@@ -105,8 +105,8 @@ func (m *memory) addIssued(names ...string) {
 		if err != nil {
 			m.t.Fatal(err)
 		}
-		m.pops["a"].addCopies(Picture{Keys: m.keys}, c, m.alive, m.seals)
 		m.edit(name, func(row *mesh.Cert) {
+			m.pops["a"].addCopies(Picture{Keys: m.keys}, c, m.alive, m.seals) // under the lock of edit
 			row.Chain, row.POP, row.Started, row.Ended = c.chain, "a", m.now, m.now
 			row.Orders = withIssued(row.Orders, c, "", m.now)
 		})
