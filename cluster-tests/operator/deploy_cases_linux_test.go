@@ -188,7 +188,7 @@ func (s *deployStage) deployWithDeadPOP(t *testing.T) {
 	s.far.Kill(t)
 	s.near.WaitFor(t, func() error { return s.near.CheckMember(s.far.Node, "failed") })
 	startVersion(t, s.near.Netns, "127.0.0.1:4001", "v2", "")
-	expectDeploy(t, s.near, "shop --port 4001 --watch 1s --wait 3s", "unfinished", "POP "+s.far.Node+" does not answer")
+	expectDeploy(t, s.near, "shop --port 4001 --watch 1s --wait 3s", "unfinished", "POP "+s.far.Node+" does not respond")
 	harness.NewVisitor(t, net.JoinHostPort(s.network.Addr(0), fmt.Sprint(s.port)), false).Expect(t, "http://shop.test/", "", "v2")
 
 	s.near.MustRun(t, "pop", "forget", s.far.Node)

@@ -161,7 +161,7 @@ func (m *domainMesh) flood(t *testing.T) {
 
 func (m *domainMesh) list(t *testing.T) {
 	p := m.POPs[2]
-	harness.ExpectOutput(t, p, "cert list "+strayDomain, "the app allows this name, and its first visit orders the certificate")
+	harness.ExpectOutput(t, p, "cert list "+strayDomain, "the app allows this name, which has no certificate yet; its first visit orders one")
 	if _, err := m.serial(2, strayDomain); err == nil {
 		t.Errorf("%s has a certificate", strayDomain)
 	}
