@@ -50,7 +50,7 @@ func releaseAcrossCut(d *deployment) {
 	var sides sync.WaitGroup
 	for i, id := range []string{"http", "http-2"} {
 		sides.Go(func() {
-			harness.ExpectExit(d.t, d.pops[i].POP, "deploy http --watch 1s --wait 5s "+id, 3, "switched to "+id, "does not answer")
+			harness.ExpectExit(d.t, d.pops[i].POP, "deploy http --watch 1s --wait 5s "+id, 3, "switched to "+id, "does not respond")
 		})
 	}
 	sides.Wait()
