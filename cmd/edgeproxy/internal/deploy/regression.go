@@ -29,7 +29,9 @@ func regression(before, after api.Requests, switched time.Time) string {
 	}
 	for _, sum := range after.Sums {
 		old, isKnown := earlier[sum.Key]
-		if counts := isKnown || (isForgotten && mostFail(sum)); counts && isWorse(old, sum) {
+		mayHaveWorked := isForgotten && mostFail(sum)
+		isJudged := isKnown || mayHaveWorked
+		if isJudged && isWorse(old, sum) {
 			return describeFailures("requests for "+sum.Key, old, sum)
 		}
 	}

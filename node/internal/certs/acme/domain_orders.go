@@ -168,7 +168,9 @@ func (b *budget) subtractEarlier(certs mesh.Certs, names *serviceNames, self str
 }
 
 // dnsProblems are the types of problems that a wrong DNS record causes.
-var dnsProblems = []string{acme.ProblemTypeDNS, acme.ProblemTypeConnection, acme.ProblemTypeUnauthorized, acme.ProblemTypeTLS, acme.ProblemTypeIncorrectResponse}
+var dnsProblems = []string{
+	acme.ProblemTypeDNS, acme.ProblemTypeConnection, acme.ProblemTypeUnauthorized, acme.ProblemTypeTLS, acme.ProblemTypeIncorrectResponse,
+}
 
 // forCustomer replaces the remedy for the failed order of a custom domain. The usual ones are for an operator, and one
 // has a link to the POP's account.

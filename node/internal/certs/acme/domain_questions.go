@@ -34,7 +34,7 @@ const (
 	allowed
 )
 
-// verdict is what an app says about a name.
+// verdict is the result of asking an app whether it allows a name.
 type verdict struct {
 	decision decision
 	reason   string // unless the name is allowed
@@ -49,7 +49,7 @@ type asker struct {
 	sites map[string]askedSite // by siteKey
 }
 
-// askedSite is what the questions to one site have shown.
+// askedSite records whether the app of one site answers, and whether it allows every name.
 type askedSite struct {
 	failures    int // questions in a row without an answer
 	lastFailure string

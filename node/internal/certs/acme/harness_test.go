@@ -165,7 +165,8 @@ func (m *memory) Write(_ context.Context, c Change) error {
 // newMesh returns POPs a, b and c with a service for www.example.com.
 func newMesh(t *testing.T, directory string) (*memory, map[string]*Manager) {
 	t.Helper()
-	m := &memory{t: t, pops: map[string]*Manager{}, now: time.UnixMilli(time.Now().UnixMilli()), keys: map[string]ed25519.PublicKey{}, certs: map[string]mesh.Cert{},
+	m := &memory{t: t, pops: map[string]*Manager{}, now: time.UnixMilli(time.Now().UnixMilli()),
+		keys: map[string]ed25519.PublicKey{}, certs: map[string]mesh.Cert{},
 		seals: map[mesh.CertKey]string{}, names: []string{"www.example.com"}}
 	m.last = reading{snapshot: &mesh.Snapshot{}, parsed: mesh.NewSnapshot(meshtest.Self, mesh.Rows{}, nil)}
 	for _, name := range []string{"a", "b", "c"} {
